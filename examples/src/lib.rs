@@ -1,7 +1,12 @@
-//! Hosts the example programs, and compiles the examples of the README and the book as doctests.
+//! Hosts the example programs, and compiles the examples of the README, the book and the lower crates as doctests.
 
 // Only the examples and the doctests use it.
 use mosaik as _;
+
+#[cfg(doctest)]
+mod api {
+    include!(concat!(env!("OUT_DIR"), "/api_examples.rs"));
+}
 
 #[cfg(doctest)]
 mod book {

@@ -12,6 +12,8 @@ mod stream;
 
 use proc_macro::TokenStream;
 
+use common::features::{GROUPS, KEYED, SERVICES, TOPICS};
+
 /// Declares a topic whose messages have the annotated type, with constructors such as
 /// `Price::producer(&network)` and `Price::consumer(&network)`.
 ///
@@ -84,7 +86,10 @@ use proc_macro::TokenStream;
 /// [postcard]: https://postcard.jamesmunns.com
 #[proc_macro_attribute]
 pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
-    stream::stream(args.into(), item.into()).into()
+    let args = args.into();
+    let item = item.into();
+    let refusal = TOPICS.refuse_option("retain", &args, &item);
+    refusal.unwrap_or_else(|| stream::stream(args, item)).into()
 }
 
 /// Declares a group. Place the attribute both on the state type and on the `impl` block with its
@@ -268,7 +273,12 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// [postcard]: https://postcard.jamesmunns.com
 #[proc_macro_attribute]
 pub fn group(args: TokenStream, item: TokenStream) -> TokenStream {
-    group::group(args.into(), item.into()).into()
+    let args = args.into();
+    let item = item.into();
+    let refusal = KEYED
+        .refuse_option("per", &args, &item)
+        .or_else(|| GROUPS.refuse_attribute(&item));
+    refusal.unwrap_or_else(|| group::group(args, item)).into()
 }
 
 /// Declares a store, whose collections share one Raft log.
@@ -320,7 +330,12 @@ pub fn group(args: TokenStream, item: TokenStream) -> TokenStream {
 /// these bounds.
 #[proc_macro_attribute]
 pub fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
-    replicated::replicated(args.into(), item.into()).into()
+    let args = args.into();
+    let item = item.into();
+    let refusal = GROUPS.refuse_attribute(&item);
+    refusal
+        .unwrap_or_else(|| replicated::replicated(args, item))
+        .into()
 }
 
 /// Declares a service: methods that other nodes call.
@@ -380,7 +395,12 @@ pub fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
 /// Arguments are matched by name, and may have `#[serde(…)]` attributes.
 #[proc_macro_attribute]
 pub fn service(args: TokenStream, item: TokenStream) -> TokenStream {
-    service::service(args.into(), item.into()).into()
+    let args = args.into();
+    let item = item.into();
+    let refusal = SERVICES.refuse_attribute(&item);
+    refusal
+        .unwrap_or_else(|| service::service(args, item))
+        .into()
 }
 
 /// Part of the expansions of `stream` and `group`.

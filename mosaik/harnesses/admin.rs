@@ -1,5 +1,10 @@
 //! Harnesses for the messages between operators and members.
 
+use mosaik_base::{
+    fuzz::{harness, round_trips, samples},
+    wire,
+};
+
 use super::{
     MemberReport,
     message::{Envelope, ImportAnswer, ImportFrame, Reply},
@@ -7,10 +12,6 @@ use super::{
         ChangeCharter, Compact, ExportState, ReadLastImport, ReadLog, Recover, Request, Steer,
         UpgradeSchema, Verify,
     },
-};
-use crate::{
-    fuzz::{harness, round_trips, samples},
-    wire,
 };
 
 type Response<R> = <R as Request>::Response;
@@ -40,7 +41,7 @@ fn report(bytes: &[u8]) -> Option<()> {
 }
 
 #[cfg(test)]
-crate::fuzz::formats::pin_types! {
+mosaik_base::fuzz::formats::pin_types! {
     "admin/request": Envelope,
     "admin/reply": Reply<()>,
     "admin/response to a recovery": Response<Recover>,

@@ -1,16 +1,17 @@
 //! The harness for the manifest of a backup.
 
+use mosaik_base::fuzz::harness;
+
 use super::{Gaps, Links, Manifest, Saved, Segments, file_name};
-use crate::fuzz::harness;
 
 harness!("json", manifest, || vec![seed()]);
 
 #[cfg(test)]
-crate::fuzz::formats::pin_json!("backups/manifest": Manifest);
+mosaik_base::fuzz::formats::pin_json!("backups/manifest": Manifest);
 
 // The checksum covers the text, so here the order of the fields matters too.
 #[cfg(test)]
-crate::fuzz::formats::pin_layouts!("backups/manifest with its checksum": seed);
+mosaik_base::fuzz::formats::pin_layouts!("backups/manifest with its checksum": seed);
 
 fn seed() -> Vec<u8> {
     let saved = Saved {

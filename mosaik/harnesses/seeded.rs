@@ -3,9 +3,8 @@
 use std::panic::catch_unwind;
 
 use data_encoding::HEXLOWER;
+use mosaik_base::fuzz::{Harness, encode};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
-
-use super::{Harness, encode};
 
 /// The number of mutated inputs for each harness.
 const MUTATIONS: usize = 200;

@@ -4,15 +4,13 @@
 #[path = "formats/lists/topics.rs"]
 mod formats;
 
+use mosaik_base::{fuzz::harness, wire};
+
 use super::{Header, PREFIX_LEN, Parser, encode, verify};
-use crate::{
-    fuzz::harness,
-    topics::state::{
-        block::{Block, Layout, Origin, Record},
-        log::SegmentId,
-        position::shortened,
-    },
-    wire,
+use crate::topics::state::{
+    block::{Block, Layout, Origin, Record},
+    log::SegmentId,
+    position::shortened,
 };
 
 harness!("segments", file, || {

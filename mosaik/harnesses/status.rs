@@ -1,12 +1,11 @@
 //! The harness for the JSON status of a peer, up to the text that `mosaik status` prints.
 
+use mosaik_base::fuzz::harness;
+
 use super::once::as_text;
-use crate::{
-    fuzz::harness,
-    insight::{
-        Status, Survey,
-        samples::{bank, node, producer},
-    },
+use crate::insight::{
+    Status, Survey,
+    samples::{bank, node, producer},
 };
 
 harness!("json", status, || {

@@ -8,18 +8,20 @@ use std::{
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
 use data_encoding::BASE32_NOPAD;
 use hmac::{Hmac, KeyInit as _, Mac as _};
-
-use super::{encode, harness};
-use crate::{
-    discovery::{Entry, fuzz::entry},
+use mosaik_base::{
+    fuzz::{encode, harness},
     id::{NetworkId, PeerAddr, Ticket},
-    network::Bootstrap,
+};
+use mosaik_net::{
+    discovery::{Entry, fuzz::entry},
     tickets::{AccessTicket, Algorithm, Jwt, JwtIssuer, JwtKeySet, TicketValidator as _},
 };
 
+use crate::network::Bootstrap;
+
 macro_rules! key_file {
     ($name:literal) => {
-        include_str!(concat!("../src/tickets/jwt/keys/", $name))
+        include_str!(concat!("../net/src/tickets/jwt/keys/", $name))
     };
 }
 

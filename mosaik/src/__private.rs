@@ -12,43 +12,53 @@ use std::{
 };
 
 pub use inventory;
+use mosaik_base::{
+    compact::VecMap,
+    schema::{Schema, SchemaError},
+};
 pub use mosaik_macros::restore_fields;
+use mosaik_net::{
+    declare::{KeyOf, topic_setters},
+    discovery::Entry,
+    tickets::TicketValidator,
+};
 use serde::de::DeserializeOwned;
 
+#[cfg(feature = "groups")]
 pub use crate::collections::{
     DeclaredCollections, DeclaredStore, Entered, ListedStore, Replicated, Stored, builder_of_one,
     listing_of, transaction_of, views_of,
 };
-pub use crate::declare::comparison::{AnyPair, Comparison, ListPair, Pair, compared};
-pub use crate::declare::{
-    Codec, Declared, GenericDecl, GroupDecl, Lag, Location, SchemaSource, Submission, TopicDecl,
-    TopicOptions,
-};
-pub use crate::error_text::ErrorText;
+#[cfg(feature = "groups")]
 pub use crate::groups::{
     AnyKey, Application, AskError, Batch, BatchOfAtMostTwelve, DeclaredGroup, Here, Interface,
     OrderCheck, Previous, Reply, Unencodable, Unknown, number,
 };
+#[cfg(feature = "groups")]
 pub use crate::groups::{LeadTask, Listing, PerCheck, Resources, TaskOutcome};
-// For the gateway, which reads the files of secrets as a node does.
-pub use crate::network::values::read_secret;
-pub use crate::network::{Joining, Nodes};
-pub use crate::schema::DeclaredSamples;
-pub use crate::services::{Items, ListedService, ServiceListing};
-pub use crate::topics::topic_group;
-use crate::{
-    collections::layout_of,
-    compact::VecMap,
-    declare::{KeyOf, topic_setters},
-    discovery::Entry,
-    schema::{Schema, SchemaError},
-    tickets::TicketValidator,
+pub use mosaik_base::error_text::ErrorText;
+pub use mosaik_net::declare::comparison::{AnyPair, Comparison, ListPair, Pair, compared};
+pub use mosaik_net::declare::{
+    Codec, Declared, GenericDecl, GroupDecl, Lag, Location, SchemaSource, Submission, TopicDecl,
+    TopicOptions,
 };
+// For the gateway, which reads the files of secrets as a node does.
+#[cfg(feature = "groups")]
+use crate::collections::layout_of;
+pub use crate::network::values::read_secret;
+#[cfg(feature = "groups")]
+pub use crate::network::{Joining, Nodes};
+#[cfg(feature = "topics")]
+pub use crate::topics::topic_group;
+#[cfg(feature = "groups")]
 pub use crate::{
     groups::layer::Layer,
     key::{is_key, key_of},
     outbox::declare as outbox,
 };
+pub use mosaik_base::schema::DeclaredSamples;
+#[cfg(feature = "services")]
+pub use mosaik_services::{Items, ListedService, ServiceListing};
 
 /// Builds the topic declaration of `T`.
 pub fn declaration<T: 'static>(
@@ -69,6 +79,7 @@ pub fn declaration<T: 'static>(
 }
 
 /// The declaration of the group whose state is `T`.
+#[cfg(feature = "groups")]
 pub fn group_declaration<T: 'static>(
     name: &'static str,
     file: &'static str,
@@ -85,6 +96,7 @@ pub fn group_declaration<T: 'static>(
 }
 
 /// Asserts at compile time that `T` declares commands and queries.
+#[cfg(feature = "groups")]
 pub const fn application<T: Application>() {}
 
 /// Traces the schema of `T`.
@@ -94,7 +106,7 @@ pub fn trace<T: DeserializeOwned>() -> Result<Schema, SchemaError> {
 
 /// Traces the schema of the message `T`, or falls back to JSON.
 pub fn trace_message<T: DeserializeOwned + 'static>() -> Result<Schema, SchemaError> {
-    Codec::Automatic.traced(crate::declare::traced::<T>)
+    Codec::Automatic.traced(mosaik_net::declare::traced::<T>)
 }
 
 /// The schema of a message with `codec = json`.
@@ -103,6 +115,7 @@ pub fn json_message() -> Result<Schema, SchemaError> {
 }
 
 /// Traces the schema of the collections of `D`.
+#[cfg(feature = "groups")]
 pub fn trace_store<D: Replicated>() -> Result<Schema, SchemaError> {
     layout_of::<D>()
 }
@@ -116,7 +129,7 @@ pub fn instance_name<T: 'static>(base: &'static str) -> &'static str {
     static NAMES: Mutex<VecMap<(&str, TypeId), &'static str>> = Mutex::new(VecMap::new());
     let mut names = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
     names.entry((base, TypeId::of::<T>())).or_insert_with(|| {
-        let path = crate::declare::default_topic_name::<T>();
+        let path = mosaik_net::declare::default_topic_name::<T>();
         let arguments = path.find('<').map_or("", |at| &path[at..]);
         format!("{base}{arguments}").leak()
     })

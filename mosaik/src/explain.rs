@@ -2,13 +2,11 @@
 
 use std::fmt;
 
-use crate::{
-    discovery::{BootstrapStatus, DiscoveryStatus, LOCAL_HINT, RendezvousStatus},
-    groups::GroupExplanation,
-    id::{NetworkId, PeerAddr, PeerNames, Sentence},
-    services::ServiceExplanation,
-    streams::StreamsExplanation,
-};
+use mosaik_base::id::{NetworkId, PeerAddr, PeerNames, Sentence};
+use mosaik_net::discovery::{BootstrapStatus, DiscoveryStatus, LOCAL_HINT, RendezvousStatus};
+use mosaik_streams::StreamsExplanation;
+
+use crate::layers::{GroupExplanation, ServiceExplanation};
 
 /// A report on a node's state, returned by [`Network::explain`](crate::Network::explain).
 ///

@@ -2,14 +2,14 @@
 
 use std::any::type_name;
 
+use mosaik_base::{
+    error_text::{ErrorText, error_text},
+    id::keyed,
+};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
-use crate::{
-    error_text::{ErrorText, error_text},
-    groups::{Ctx, DeclaredGroup, GroupClient, Lead, Leadable},
-    id::keyed,
-};
+use crate::groups::{Ctx, DeclaredGroup, GroupClient, Lead, Leadable};
 
 /// The longest text of a key, in bytes.
 pub(crate) const MAX_KEY: usize = 128;

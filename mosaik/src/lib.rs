@@ -74,19 +74,25 @@
 //!
 //! # Features
 //!
-//! An item that needs a feature says so, and appears in these pages only if the feature was on when
-//! they were built.
+//! In-memory streams need no feature, so a program that only streams builds fastest with
+//! `default-features = false`. An item appears in these pages only if its feature was on when they were built.
 //!
 //! | feature | default | purpose | items |
 //! |---|---|---|---|
+//! | `services` | on | calls from node to node | the module `services`, `#[service]` |
+//! | `groups` | on | replicated state, with stores and outboxes | the modules `groups`, `collections`, `outbox` and `testing`; with `services`, also `ProgramSchemas` |
+//! | `keyed` | on | groups that are sharded by key; turns on `groups` | the module `keyed`, `#[group(per = …)]` |
+//! | `topics` | on | durable topics and queues; turns on `groups` | the module `topics`, `#[stream(retain = …)]` |
+//! | `dynamic` | on | calls, reads and writes with JSON; turns on all of the above | the module `dynamic` |
 //! | `dht` | on | finds peers on the internet, through the Mainline DHT | `Builder::dht`, `Builder::dht_bootstrap` |
 //! | `lan` | on | finds peers on the local network, by multicast DNS | `Builder::lan` |
 //! | `portmap` | on | asks the router to forward a port, through UPnP, PCP or NAT-PMP | |
 //! | `http` | off | serves probes and Prometheus metrics | `Builder::http`, `Network::http_addr`, `Network::metrics` |
+//! | `jwt` | off | validates and issues JSON Web Tokens as tickets | `tickets::Jwt`, `tickets::JwtIssuer`, `tickets::JwtKeySet` |
 //! | `otel` | off | carries the caller's OpenTelemetry trace context in calls and commands | |
 //! | `sim` | off | tests whole networks under faults, in virtual time | the module `sim` |
 //! | `tdx` | off | proves that a peer runs an allowed image in an Intel TDX guest | the module `tickets::tdx`, `Builder::attest` |
-//! | `cli` | off | builds the `mosaik` CLI, and turns on `http` | |
+//! | `cli` | off | builds the `mosaik` CLI, and turns on `dynamic` and `http` | |
 //!
 //! # What it is not
 //!
@@ -96,50 +102,57 @@
 //! grow without bound.
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
+#![cfg_attr(
+    not(feature = "dynamic"),
+    allow(
+        unused,
+        reason = "some items serve only the layers that are off; a build with all layers finds unused code"
+    )
+)]
 
+#[cfg(feature = "groups")]
 pub mod collections;
-mod compact;
 pub mod declare;
 #[doc(alias("gossip", "service discovery"))]
 pub mod discovery;
+#[cfg(feature = "dynamic")]
 pub mod dynamic;
-mod error_text;
 mod explain;
 #[cfg(any(test, fuzzing))]
 #[path = "../harnesses/mod.rs"]
 pub mod fuzz;
 #[doc(alias("raft", "consensus"))]
+#[cfg(feature = "groups")]
 pub mod groups;
-mod id;
 #[doc(alias("monitoring", "observability"))]
 pub mod insight;
 pub mod json;
+#[cfg(feature = "groups")]
 mod key;
 #[doc(alias("shard", "sharding", "multi-raft"))]
+#[cfg(feature = "keyed")]
 pub mod keyed;
-mod mesh;
-mod metrics;
+mod layers;
 mod network;
+#[cfg(feature = "groups")]
 mod operator;
+#[cfg(feature = "groups")]
 pub mod outbox;
-mod rt;
-mod schema;
 #[doc(alias("rpc", "request reply"))]
+#[cfg(feature = "services")]
 pub mod services;
 #[cfg(any(test, feature = "sim"))]
 #[doc(alias("simulator", "fault injection"))]
 pub mod sim;
-mod status;
 #[doc(alias("pubsub", "pub/sub"))]
 pub mod streams;
+#[cfg(feature = "groups")]
 pub mod testing;
 #[doc(alias("authorization", "acl"))]
 pub mod tickets;
 #[doc(alias("durable queue", "commit log"))]
+#[cfg(feature = "topics")]
 pub mod topics;
-mod trace;
-mod transport;
-mod wire;
 
 #[doc(hidden)]
 pub mod __private;
@@ -150,14 +163,17 @@ pub mod cli;
 pub use declare::declarations;
 pub use discovery::{Catalog, Discovery, Entry};
 pub use explain::Explanation;
+#[cfg(feature = "groups")]
 pub use groups::{
     Ctx, Cursor, Followed, Follower, Group, GroupClient, GroupError, Groups, Lead, Version,
 };
-pub use id::{
+#[cfg(feature = "keyed")]
+pub use keyed::Keyed;
+pub use mosaik_base::id::{
     GroupId, MemberId, NetworkId, ParseAddrError, ParseNetworkIdError, PeerAddr, PeerId, SecretKey,
     StoreId, Tag, Ticket, TopicId,
 };
-pub use keyed::Keyed;
+pub use mosaik_base::status::Outcome;
 #[doc = include_str!("../docs/group.md")]
 pub use mosaik_macros::group;
 #[doc = include_str!("../docs/replicated.md")]
@@ -166,16 +182,19 @@ pub use mosaik_macros::replicated;
 pub use mosaik_macros::service;
 #[doc = include_str!("../docs/stream.md")]
 pub use mosaik_macros::stream;
-pub use network::{
-    Bootstrap, BuildError, Builder, Local, Network, ProgramSchemas, SchemaDiff, Topic,
-};
+pub use mosaik_net::transport::{BindError, CloseCode, ConnectError};
+pub use network::{Bootstrap, BuildError, Builder, Local, Network, Topic};
+#[cfg(all(feature = "groups", feature = "services"))]
+pub use network::{ProgramSchemas, SchemaDiff};
+#[cfg(feature = "groups")]
 pub use outbox::{EffectKey, Inbox, KeyedOutbox, Outbox, Seen};
 #[doc(hidden)]
 pub use serde;
-pub use services::{CallError, Caller, Outcome, WriteError};
+#[cfg(feature = "services")]
+pub use services::{CallError, Caller, WriteError};
 pub use streams::{Consumer, ConsumerBuilder, Producer, ProducerBuilder, Streams};
+#[cfg(feature = "topics")]
 pub use topics::{AppendError, DurableConsumer, DurableProducer, DurableWorker};
-pub use transport::{BindError, CloseCode, ConnectError};
 
 /// Names of the metrics that mosaik records through the facade of the `metrics` crate.
 ///
@@ -193,7 +212,7 @@ pub use transport::{BindError, CloseCode, ConnectError};
 /// assert_eq!(metric_names::DISCOVERY_PEERS, "mosaik_discovery_peers");
 /// ```
 pub mod metric_names {
-    pub use crate::metrics::*;
+    pub use mosaik_base::metrics::*;
 }
 
 // The compiler quotes these lines to a user who writes `#[derive(mosaik::Stream)]`. Real derives with these names

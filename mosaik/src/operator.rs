@@ -5,14 +5,15 @@
 
 use std::{sync::Arc, time::Duration};
 
-use crate::{
-    discovery::Catalog,
-    groups::{
-        GroupBuilder, Groups, Options,
-        layer::{AskError, Line},
-    },
+use mosaik_base::{
     id::{GroupId, PeerId},
     rt::{self, Instant},
+};
+use mosaik_net::discovery::Catalog;
+
+use crate::groups::{
+    GroupBuilder, Groups, Options,
+    layer::{AskError, Line},
 };
 
 type KeyOf = dyn Fn(&str) -> Option<String> + Send + Sync;
@@ -48,13 +49,12 @@ pub(crate) struct Reach {
 
 impl Reach {
     pub(crate) fn new(groups: &Groups, key: Option<String>, command_timeout: Duration) -> Self {
+        let mut options = Options::default();
+        options.key = key;
+        options.command_timeout = command_timeout;
         Self {
             groups: groups.clone(),
-            options: Options {
-                key,
-                command_timeout,
-                ..Options::default()
-            },
+            options,
         }
     }
 

@@ -3,11 +3,12 @@
 //! Both rules also apply to unit tests and to the arguments of macros.
 
 use crate::{
-    Violations, read, rust_files,
+    LIBRARY, Violations, read, rust_files,
     scanner::{Token, closing, code, tokens},
 };
 
-const FOLDERS: [&str; 3] = ["mosaik/src", "mosaik/gateway/src", "mosaik-macros/src"];
+/// The rules apply to these folders, and to the library.
+const FOLDERS: [&str; 2] = ["mosaik/gateway/src", "mosaik-macros/src"];
 
 /// After these tokens, a `|` opens a closure and is no operator. `>` is the end of `=>`.
 const BEFORE_CLOSURE: [&str; 13] = [
@@ -18,7 +19,7 @@ const BEFORE_CLOSURE: [&str; 13] = [
 fn bodies_name_each_value() {
     let mut wrong =
         Violations::new("give each value its own `let`, and a name that says what it is");
-    for file in rust_files(&FOLDERS) {
+    for file in rust_files(&[&LIBRARY[..], &FOLDERS].concat()) {
         let tokens = tokens(&code(&read(&file)));
         for (at, token) in tokens.iter().enumerate() {
             if is_paired_let(&tokens, at) {

@@ -45,9 +45,9 @@ const EDITS: [(&str, &str, &str); 12] = [
 
 /// A file of the library with an enum `Event`, and the section of `events.md` for its variants.
 const EVENTS: [(&str, &str); 3] = [
-    ("streams/api/consumer.rs", "Streams"),
-    ("groups/common/event.rs", "Groups"),
-    ("discovery/event.rs", "Discovery"),
+    ("streams/src/api/consumer.rs", "Streams"),
+    ("groups/src/common/event.rs", "Groups"),
+    ("net/src/discovery/event.rs", "Discovery"),
 ];
 
 #[test]
@@ -135,7 +135,7 @@ fn book_lists_every_event() {
     let file = page("events.md");
     let text = read(&file);
     for (source, heading) in EVENTS {
-        let source = read(&root().join("mosaik/src").join(source));
+        let source = read(&root().join("mosaik").join(source));
         let lines = between(&source, "\npub enum Event", "\n}").lines();
         let names = lines.filter_map(|line| line.strip_prefix("    ").map(first_name));
         for event in names.filter(|name| !name.is_empty()) {
@@ -149,7 +149,7 @@ fn book_lists_every_event() {
 
 #[test]
 fn book_lists_exactly_the_problem_codes() {
-    let source = read(&root().join("mosaik/src/status/code.rs"));
+    let source = read(&root().join("mosaik/base/src/status/code.rs"));
     let declared = between(&source, "\ncodes! {", "}")
         .lines()
         .filter_map(|line| line.split('"').nth(1));

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::scanner::{Target, Token, resolve, use_tree};
 
-/// A module or an item, from the crate root.
+/// A module or an item. The path begins with the name of a crate.
 pub(crate) type ItemPath = Vec<String>;
 
 /// Returns the largest set of files that all reach each other through imports.
@@ -61,7 +61,7 @@ pub(crate) fn import_graph(
 }
 
 /// The paths of all `use` declarations, and whether each path is re-exported.
-fn used_paths(tokens: &[Token]) -> Vec<(ItemPath, bool)> {
+pub(crate) fn used_paths(tokens: &[Token]) -> Vec<(ItemPath, bool)> {
     let mut paths = Vec::new();
     for at in (0..tokens.len()).filter(|at| tokens[*at].text == "use") {
         let before = tokens[..at].last().map(|token| token.text.as_str());
@@ -96,8 +96,9 @@ fn cycle_is_found_through_reexport() {
         ("d", "use std::fmt;"),
     ];
     let files = sources.map(|(file, source)| {
-        let module = file.split_terminator('/').map(String::from).collect();
+        let parts = ["own"].into_iter().chain(file.split_terminator('/'));
+        let module = parts.map(String::from).collect();
         (module, crate::scanner::shipped(source))
     });
-    assert_eq!(largest_cycle(&files.into()), ["a", "b/c"]);
+    assert_eq!(largest_cycle(&files.into()), ["own/a", "own/b/c"]);
 }

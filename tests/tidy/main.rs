@@ -6,6 +6,7 @@
 mod bodies;
 mod book;
 mod cycles;
+mod exports;
 mod scanner;
 
 use std::{
@@ -16,85 +17,81 @@ use std::{
     process::Command,
 };
 
-use scanner::{Target, code, functions, paths, shipped, tokens, use_tree};
+use scanner::{Target, code, functions, paths, shipped, tokens};
 
-/// The modules of `mosaik/src` that each module may use. Higher layers may use lower layers:
-/// `id, wire ← rt ← transport ← discovery ← tickets, schema ← declare ← mesh ← {streams, groups, services}`,
-/// `groups ← collections`, and `network` on top. `id` uses `wire` to encode tickets. All modules may use those in [`COMMON`].
-const DIRECTION: [(&str, &str); 32] = [
-    ("compact", ""),
-    ("error_text", ""),
-    ("wire", ""),
-    ("id", "wire"),
-    ("metrics", ""),
-    ("status", "id"),
-    ("trace", "wire"),
-    ("rt", "id wire metrics"),
-    ("transport", "id wire rt metrics"),
-    ("discovery", "id wire rt transport metrics"),
-    ("tickets", "id rt discovery"),
-    ("schema", "wire rt"),
-    ("json", "schema"),
-    ("declare", "id wire rt discovery tickets schema"),
-    ("mesh", "id wire rt transport discovery tickets declare"),
+/// The source folders of the library's crates. The compiler keeps each from using a crate above it.
+const LIBRARY: [&str; 6] = [
+    "mosaik/base/src",
+    "mosaik/net/src",
+    "mosaik/streams/src",
+    "mosaik/services/src",
+    "mosaik/groups/src",
+    "mosaik/src",
+];
+
+/// For three of the crates, the modules of the same crate that each module may use, besides those in [`COMMON`].
+const DIRECTION: [(&str, &[(&str, &str)]); 3] = [
     (
-        "streams",
-        "id wire rt transport discovery tickets schema declare mesh metrics status trace",
+        "mosaik_base",
+        &[
+            ("wire", ""),
+            ("id", "wire"),
+            ("metrics", ""),
+            ("status", "id"),
+            ("trace", "wire"),
+            ("rt", "id wire metrics"),
+            ("schema", "wire rt"),
+            ("json", "schema"),
+        ],
     ),
     (
-        "groups",
-        "id wire rt transport discovery tickets schema declare mesh metrics status trace",
+        "mosaik_net",
+        &[
+            ("transport", ""),
+            ("discovery", "transport"),
+            ("tickets", "discovery"),
+            ("declare", "discovery tickets"),
+            ("mesh", "transport discovery tickets declare"),
+        ],
     ),
     (
-        "services",
-        "id wire rt transport discovery tickets schema declare mesh metrics status trace",
-    ),
-    (
-        "collections",
-        "id wire rt transport discovery tickets schema declare groups metrics",
-    ),
-    ("key", "id groups"),
-    ("operator", "id rt discovery groups"),
-    ("outbox", "id wire rt schema groups key operator status"),
-    ("explain", "id discovery streams groups services"),
-    (
-        "insight",
-        "id wire rt transport discovery tickets declare mesh streams groups services explain status metrics",
-    ),
-    (
-        "network",
-        "id wire rt transport discovery tickets schema declare mesh streams groups services collections explain insight status metrics",
-    ),
-    (
-        "topics",
-        "id wire rt discovery schema declare streams groups operator outbox status network metrics",
-    ),
-    (
-        "keyed",
-        "id wire rt discovery schema declare groups key operator outbox insight status",
-    ),
-    (
-        "testing",
-        "id rt schema declare groups services key collections outbox network topics keyed",
-    ),
-    (
-        "dynamic",
-        "id wire rt transport discovery schema declare streams groups services collections operator topics status network",
-    ),
-    ("sim", "id wire rt transport network"),
-    (
-        "cli",
-        "id wire rt transport discovery tickets schema declare streams groups services collections operator outbox topics keyed explain insight status network metrics sim dynamic",
-    ),
-    (
-        "__private",
-        "discovery tickets schema declare groups services collections key outbox topics network",
+        "mosaik",
+        &[
+            // These only export the items of a lower crate.
+            ("declare", ""),
+            ("discovery", ""),
+            ("json", ""),
+            ("services", ""),
+            ("streams", ""),
+            ("tickets", ""),
+            ("groups", ""),
+            ("collections", "groups"),
+            ("key", "groups"),
+            ("operator", "groups"),
+            ("outbox", "groups key operator"),
+            ("layers", "groups services"),
+            ("explain", "layers"),
+            ("insight", "groups layers explain"),
+            ("network", "groups layers collections explain insight"),
+            ("topics", "groups operator outbox network"),
+            ("keyed", "groups key operator outbox insight"),
+            (
+                "testing",
+                "groups key collections outbox network topics keyed",
+            ),
+            ("dynamic", "groups collections operator topics network"),
+            ("sim", "network"),
+            (
+                "cli",
+                "groups collections operator outbox topics keyed explain insight network sim dynamic",
+            ),
+            ("__private", "groups collections key outbox topics network"),
+        ],
     ),
 ];
 
-/// The folders of `groups`, from the top down. A folder may use those of its own row and of the rows below.
-const GROUP_LAYERS: [&str; 13] = [
-    "api admin",
+/// The folders of `mosaik-groups`, from the top down. A folder may use those of its own row and of the rows below.
+const GROUP_LAYERS: [&str; 12] = [
     "supervisor",
     "remote",
     "member",
@@ -142,7 +139,7 @@ const RELEASED_WORDS: [(&str, &str); 16] = [
     ("schema/settings.rs", "its outbox"),
 ];
 
-/// The folders and files of `streams`, from the top down, under the same rule as `GROUP_LAYERS`.
+/// The folders and files of `mosaik-streams`, from the top down, under the same rule as `GROUP_LAYERS`.
 const STREAM_LAYERS: [&str; 10] = [
     "api",
     "driver",
@@ -156,10 +153,10 @@ const STREAM_LAYERS: [&str; 10] = [
     "proto",
 ];
 
-/// Modules that all others may use.
-const COMMON: [&str; 2] = ["compact", "error_text"];
+/// The items at the root of `mosaik-base` that all its modules may use.
+const COMMON: [&str; 3] = ["compact", "error_text", "CRATES"];
 
-/// Modules that a `proto` may use besides its sibling protos and std.
+/// The modules of `mosaik-base` that a `proto` may use besides its sibling protos and std.
 const PROTO_MODULES: [&str; 4] = ["compact", "error_text", "id", "wire"];
 const PROTO_CRATES: [&str; 5] = ["foldhash", "bytes", "imbl", "serde", "thiserror"];
 /// Words banned in a `proto`, which must not wait or read a clock.
@@ -176,8 +173,8 @@ const COPIED_GENERATORS: [&[&str]; 3] = [
 /// The files that may search a text for words. Each reads a released format, or the text of another program.
 const TEXT_BORDERS: [&str; 7] = [
     "discovery/rendezvous/lan/daemons.rs",
-    "groups/proto/timers.rs",
-    "groups/schema/settings.rs",
+    "groups/src/proto/timers.rs",
+    "groups/src/schema/settings.rs",
     "network/values.rs",
     "outbox/message.rs",
     "schema/format.rs",
@@ -217,44 +214,50 @@ fn every_file_has_module_docs() {
 
 #[test]
 fn modules_use_only_lower_layers() {
-    let direction = BTreeMap::from(DIRECTION);
-    let known = top_modules();
-    let exports = root_exports(&known);
+    let exports = root_exports();
     let mut wrong = Violations::new("see the dependency direction in ARCHITECTURE.md");
-    for file in rust_files(&["mosaik/src"]) {
+    for file in rust_files(&LIBRARY) {
         let module = module_path(&file);
-        let Some(top) = module.first().filter(|top| *top != "bin") else {
+        let [own_crate, top, ..] = &module[..] else {
             continue;
         };
-        let Some(allowed) = direction.get(top.as_str()) else {
-            wrong.add(&file, 1, "this module is not listed in `DIRECTION`");
+        // A test may start whole nodes.
+        if module.iter().any(|part| part == "tests") {
             continue;
+        }
+        let Some((_, direction)) = DIRECTION.iter().find(|(name, _)| name == own_crate) else {
+            continue;
+        };
+        let allowed = match direction.iter().find(|(name, _)| name == top) {
+            Some((_, allowed)) => *allowed,
+            None if COMMON.contains(&top.as_str()) => "",
+            None if top == "bin" => continue,
+            None => {
+                wrong.add(&file, 1, "this module is not listed in `DIRECTION`");
+                continue;
+            }
         };
         for used in paths(&shipped(&read(&file)), &module) {
             let Target::Crate(path) = &used.target else {
                 continue;
             };
-            let Some(first) = path.first() else {
-                wrong.add(&file, used.line, "imports the whole crate root");
-                continue;
+            let mut path = &path[..];
+            if let [root, name, ..] = path
+                && root == "mosaik"
+                && let Some(origin) = exports.get(name)
+            {
+                path = origin;
+            }
+            let is_fine = match path {
+                [root, ..] if root != own_crate => true,
+                [_, target, ..] => {
+                    let mut allowed = allowed.split(' ').chain(COMMON);
+                    target == top || allowed.any(|name| name == target)
+                }
+                _ => false,
             };
-            let target = if known.contains(first) {
-                Some(first.as_str())
-            } else {
-                exports.get(first).map(String::as_str)
-            };
-            match target {
-                Some(target) if target == top || target == EXTERNAL || COMMON.contains(&target) => {
-                }
-                Some(target) if allowed.split(' ').any(|a| a == target) => {}
-                Some(target) => {
-                    let what = format!("`{top}` must not use `{target}` ({used})");
-                    wrong.add(&file, used.line, &what);
-                }
-                None => {
-                    let what = format!("`{used}` is neither a module nor exported at the root");
-                    wrong.add(&file, used.line, &what);
-                }
+            if !is_fine {
+                wrong.add(&file, used.line, &format!("`{top}` must not use `{used}`"));
             }
         }
     }
@@ -263,15 +266,16 @@ fn modules_use_only_lower_layers() {
 
 #[test]
 fn folders_of_groups_use_only_lower_folders() {
-    check_layers("groups", &GROUP_LAYERS);
+    check_layers("mosaik_groups", &GROUP_LAYERS);
 }
 
 #[test]
 fn groups_name_no_higher_layer() {
-    let mut wrong =
-        Violations::new("add a hook in the words of `groups`; see `groups/common/hooks.rs`");
+    let mut wrong = Violations::new(
+        "add a hook in the words of `groups`; see `mosaik/groups/src/common/hooks.rs`",
+    );
     let mut unused = BTreeSet::from(RELEASED_WORDS);
-    for file in rust_files(&["mosaik/src/groups"]) {
+    for file in rust_files(&["mosaik/groups/src", "mosaik/src/groups"]) {
         if module_path(&file)
             .iter()
             .any(|part| part.ends_with("tests"))
@@ -307,10 +311,10 @@ fn groups_name_no_higher_layer() {
 
 #[test]
 fn parts_of_streams_use_only_lower_parts() {
-    check_layers("streams", &STREAM_LAYERS);
+    check_layers("mosaik_streams", &STREAM_LAYERS);
 }
 
-/// Checks that no file of `module` imports from a higher row of `layers`.
+/// Checks that no file of the crate `module` imports from a higher row of `layers`.
 #[track_caller]
 fn check_layers(module: &str, layers: &[&str]) {
     let row = |path: &[String]| {
@@ -320,7 +324,7 @@ fn check_layers(module: &str, layers: &[&str]) {
     };
     let mut wrong = Violations::new("see the layers of this module in ARCHITECTURE.md");
     for (file, used) in cycles::import_graph(&shipped_files()) {
-        let path = root().join("mosaik/src").join(file.join("/"));
+        let path = PathBuf::from(file.join("::"));
         if file.len() < 2 || file[0] != module || file.iter().any(|it| it == "tests") {
             continue;
         }
@@ -367,25 +371,31 @@ fn handle_method_names_are_reserved() {
 
 /// The dispatcher of queues decides on the replicated state, and shares the plain types of jobs. None of these does I/O.
 const QUEUE_PROTO_PATHS: [&str; 10] = [
-    "topics::state",
-    "groups::Ctx",
-    "streams::AbandonReason",
-    "streams::Blame",
-    "streams::Key",
-    "streams::Outcome",
-    "streams::Standing",
-    "streams::Suspicion",
-    "streams::Terms",
-    "streams::retry_delay",
+    "mosaik::topics::state",
+    "mosaik::groups::Ctx",
+    "mosaik_streams::AbandonReason",
+    "mosaik_streams::Blame",
+    "mosaik_streams::Key",
+    "mosaik_streams::Outcome",
+    "mosaik_streams::Standing",
+    "mosaik_streams::Suspicion",
+    "mosaik_streams::Terms",
+    "mosaik_streams::retry_delay",
 ];
 
 #[test]
 fn protos_have_no_io_or_clock() {
     let crates = dependencies();
     let mut wrong = Violations::new("keep clocks, tasks, sockets and other modules out of `proto`");
-    for file in rust_files(&["mosaik/src"]) {
+    for file in rust_files(&LIBRARY) {
         let module = module_path(&file);
-        if module.get(1).is_none_or(|part| part != "proto") {
+        // These crates hold several subsystems.
+        let depth = if ["mosaik", "mosaik_net"].contains(&module[0].as_str()) {
+            2
+        } else {
+            1
+        };
+        if module.get(depth).is_none_or(|part| part != "proto") {
             continue;
         }
         let tokens = shipped(&read(&file));
@@ -397,16 +407,18 @@ fn protos_have_no_io_or_clock() {
         for used in paths(&tokens, &module) {
             let fine = match &used.target {
                 Target::Crate(path) => {
-                    let first = path.first().map(String::as_str).unwrap_or_default();
-                    let is_of_queues = module[0] == "topics"
+                    let text = path.join("::");
+                    let is_of_base =
+                        |name: &&str| text.starts_with(&format!("mosaik_base::{name}"));
+                    let is_of_queues = module[1] == "topics"
                         && QUEUE_PROTO_PATHS
                             .iter()
-                            .any(|it| path.join("::").starts_with(it));
+                            .any(|allowed| text.starts_with(allowed));
                     // This plain enum is part of a message of services, and groups use it too.
-                    let is_outcome = path.join("::").starts_with("status::Outcome");
-                    PROTO_MODULES.contains(&first)
+                    let is_outcome = is_of_base(&"status::Outcome");
+                    PROTO_MODULES.iter().any(is_of_base)
                         || is_outcome
-                        || path.starts_with(&module[..2])
+                        || path.starts_with(&module[..=depth])
                         || is_of_queues
                 }
                 Target::Other(root) => {
@@ -462,7 +474,7 @@ fn only_borders_search_sentences() {
         "split_once",
     ];
     let mut wrong = Violations::new("decide on an enum or a field, or see `TEXT_BORDERS`");
-    for file in rust_files(&["mosaik/src"]) {
+    for file in rust_files(&LIBRARY) {
         let is_test = module_path(&file)
             .iter()
             .any(|part| part.ends_with("tests"));
@@ -492,7 +504,7 @@ fn only_borders_search_sentences() {
 fn no_name_is_formatted_into_a_command() {
     let mut wrong =
         Violations::new("call `suggest` with a literal template, which quotes the names");
-    for file in rust_files(&["mosaik/src"]) {
+    for file in rust_files(&LIBRARY) {
         if file.ends_with("status/suggestion.rs") || file.ends_with("cli/suggestion_tests.rs") {
             continue;
         }
@@ -535,7 +547,7 @@ fn every_channel_is_bounded() {
 #[test]
 fn every_select_is_biased() {
     let mut wrong = Violations::new("write `biased;` and put the rarely ready branches first");
-    for file in rust_files(&["mosaik/src"]) {
+    for file in rust_files(&LIBRARY) {
         if file.starts_with(root().join("mosaik/src/cli")) {
             continue;
         }
@@ -552,7 +564,7 @@ fn every_select_is_biased() {
 #[test]
 fn randomness_comes_from_the_os() {
     let mut wrong = Violations::new("draw through `rt`, or from `rand::rngs::SysRng`");
-    for file in rust_files(&["mosaik/src"]) {
+    for file in rust_files(&LIBRARY) {
         let tokens = shipped(&read(&file));
         for generator in COPIED_GENERATORS {
             for window in tokens.windows(generator.len()) {
@@ -604,7 +616,10 @@ fn every_crate_uses_workspace_lints() {
     for lint in LINTS.iter().filter(|lint| !text.contains(**lint)) {
         wrong.add(&workspace, 1, &format!("`{lint}` is missing"));
     }
-    for member in SOURCES {
+    let lower = LIBRARY
+        .iter()
+        .filter_map(|folder| folder.strip_suffix("/src"));
+    for member in SOURCES.into_iter().chain(lower) {
         let manifest = root().join(member).join("Cargo.toml");
         if !section(&read(&manifest), "lints").contains(&"workspace = true".into()) {
             wrong.add(&manifest, 1, "no `[lints] workspace = true`");
@@ -698,9 +713,9 @@ fn read(path: &Path) -> String {
         .unwrap_or_else(|error| panic!("cannot read {}: {error}", path.display()))
 }
 
-/// The tokens of each module of `mosaik/src`, without its tests.
+/// The tokens of each module of the library, without its tests.
 fn shipped_files() -> BTreeMap<Vec<String>, Vec<scanner::Token>> {
-    let files = rust_files(&["mosaik/src"]).into_iter();
+    let files = rust_files(&LIBRARY).into_iter();
     files
         .map(|file| (module_path(&file), shipped(&read(&file))))
         .collect()
@@ -773,59 +788,46 @@ fn section(manifest: &str, name: &str) -> Vec<String> {
     lines.map(|line| line.trim().to_owned()).collect()
 }
 
-/// The dependencies of `mosaik`, with `-` replaced by `_`.
+/// The dependencies of the library's crates, with `-` replaced by `_`.
 fn dependencies() -> BTreeSet<String> {
-    let manifest = read(&root().join("mosaik/Cargo.toml"));
-    let lines = section(&manifest, "dependencies");
-    let names = lines
-        .iter()
-        .filter_map(|line| line.split(['.', ' ', '=']).next());
-    names.map(|name| name.replace('-', "_")).collect()
+    let mut names = BTreeSet::new();
+    for folder in LIBRARY {
+        let manifest = read(&root().join(folder).with_file_name("Cargo.toml"));
+        for line in section(&manifest, "dependencies") {
+            names.extend(
+                line.split(['.', ' ', '='])
+                    .next()
+                    .map(|name| name.replace('-', "_")),
+            );
+        }
+    }
+    names
 }
 
-/// The modules at the root of `mosaik/src`.
-fn top_modules() -> BTreeSet<String> {
-    let files = rust_files(&["mosaik/src"]);
-    let tops = files
-        .iter()
-        .filter_map(|file| module_path(file).first().cloned());
-    tops.collect()
-}
-
-/// Placeholder module name for root re-exports from other crates.
-const EXTERNAL: &str = "another crate";
-
-/// Maps each name exported at the crate root to its source module.
-fn root_exports(known: &BTreeSet<String>) -> BTreeMap<String, String> {
+/// Maps each name that the root of `mosaik` exports to the path of that item.
+fn root_exports() -> BTreeMap<String, Vec<String>> {
     let lib = shipped(&read(&root().join("mosaik/src/lib.rs")));
     let mut exports = BTreeMap::new();
-    let mut i = 0;
-    while i < lib.len() {
-        i += 1;
-        if lib[i - 1].text == "use" {
-            let mut trees = Vec::new();
-            use_tree(&lib, &mut i, &[], &mut trees);
-            for (path, _) in trees {
-                let (Some(first), Some(last)) = (path.first(), path.last()) else {
-                    continue;
-                };
-                let from = Some(first).filter(|first| known.contains(*first));
-                let from = from.map_or(EXTERNAL, String::as_str);
-                exports.insert(last.clone(), from.to_owned());
-            }
+    for (mut path, _) in cycles::used_paths(&lib) {
+        let name = path.last().expect("a path has a name").clone();
+        if !path[0].starts_with("mosaik_") && path.len() > 1 {
+            path.insert(0, "mosaik".into());
         }
+        exports.insert(name, path);
     }
     exports
 }
 
-/// The module of a file of `mosaik/src`; empty for the root.
+/// The module of a file of the library. It begins with the name of the crate.
 fn module_path(file: &Path) -> Vec<String> {
-    let below = file.strip_prefix(root().join("mosaik/src"));
-    let below = below.expect("a file of mosaik").with_extension("");
-    let mut parts: Vec<_> = below
-        .iter()
-        .map(|part| part.to_string_lossy().into_owned())
-        .collect();
+    let mut folders = LIBRARY.into_iter();
+    let (folder, below) = folders
+        .find_map(|folder| Some((folder, file.strip_prefix(root().join(folder)).ok()?)))
+        .expect("a file of the library");
+    let mut parts = vec![folder.trim_end_matches("/src").replace('/', "_")];
+    for part in &below.with_extension("") {
+        parts.push(part.to_string_lossy().into_owned());
+    }
     if parts
         .last()
         .is_some_and(|last| last == "mod" || last == "lib")

@@ -19,7 +19,7 @@ pub(crate) enum Target {
 impl fmt::Display for Used {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.target {
-            Target::Crate(path) => write!(f, "crate::{}", path.join("::")),
+            Target::Crate(path) => f.write_str(&path.join("::")),
             Target::Other(root) => f.write_str(root),
         }
     }
@@ -130,10 +130,11 @@ pub(crate) fn use_tree(
     }
 }
 
-/// Resolves `path` relative to `module`.
+/// Resolves `path` relative to `module`, which begins with the name of its crate.
 pub(crate) fn resolve(path: &[String], module: &[String]) -> Target {
     let mut base = match path.first().map(String::as_str) {
-        Some("crate") => Vec::new(),
+        Some("crate") => module[..1].to_vec(),
+        Some(root) if root.starts_with("mosaik_") && root != "mosaik_macros" => Vec::new(),
         Some("self" | "super") => module.to_vec(),
         first => return Target::Other(first.unwrap_or_default().into()),
     };
@@ -198,9 +199,12 @@ pub(crate) fn closing(tokens: &[Token], open: usize) -> usize {
     tokens.len() - 1
 }
 
-/// The tokens of `source`, excluding `#[cfg(test)]` items.
+/// The tokens of `source`, excluding the items that only tests have.
 pub(crate) fn shipped(source: &str) -> Vec<Token> {
-    let all = tokens(&code(source));
+    let source = source
+        .replace(r#"cfg(any(test, feature = "test-support"))"#, "cfg(test)")
+        .replace(r#"cfg(feature = "test-support")"#, "cfg(test)");
+    let all = tokens(&code(&source));
     let is = |at: usize, words: &[&str]| {
         let there = all.iter().skip(at).map(|token| token.text.as_str());
         there.take(words.len()).eq(words.iter().copied())
@@ -322,12 +326,14 @@ fn literal_end(chars: &[char], i: usize) -> usize {
 fn scanner_finds_paths() {
     #[track_caller]
     fn check(module: &str, source: &str, expected: &[&str]) {
-        let module: Vec<_> = module.split("::").map(ToOwned::to_owned).collect();
+        let parts = ["crate"].into_iter().chain(module.split("::"));
+        let module: Vec<_> = parts.map(ToOwned::to_owned).collect();
         let found = paths(&shipped(source), &module);
         let found: Vec<_> = found.iter().map(ToString::to_string).collect();
         assert_eq!(found, expected, "{source}");
     }
     check("a", "use crate::b;", &["crate::b"]);
+    check("a", "use mosaik_base::rt;", &["mosaik_base::rt"]);
     check(
         "a",
         "pub(crate) use crate::{b::{self, C as D}, e::*};",

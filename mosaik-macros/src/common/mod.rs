@@ -6,6 +6,7 @@ pub(crate) mod declaration;
 pub(crate) mod derives;
 pub(crate) mod docs;
 pub(crate) mod error;
+pub(crate) mod features;
 pub(crate) mod fields;
 pub(crate) mod hints;
 pub(crate) mod item;

@@ -5,14 +5,22 @@
 
 use std::{collections::BTreeSet, path::Path};
 
-use super::files::{entries, name_of, read};
+use mosaik_base::{
+    CRATES,
+    fuzz::formats::files::{entries, name_of, read},
+};
 
 /// The path of each type outside tests that derives or implements `Serialize` or `Deserialize`,
-/// such as `topics::message::Request`.
+/// such as `mosaik::topics::message::Request`.
 pub(super) fn serde_types() -> BTreeSet<String> {
     let mut types = BTreeSet::new();
-    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    search(&sources, "", &mut types);
+    for name in CRATES {
+        let folder = name.strip_prefix("mosaik_").unwrap_or(".");
+        let sources = Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join(folder)
+            .join("src");
+        search(&sources, &format!("{name}::"), &mut types);
+    }
     types
 }
 
@@ -20,7 +28,7 @@ fn search(folder: &Path, prefix: &str, types: &mut BTreeSet<String>) {
     for path in entries(folder) {
         let file_name = name_of(&path);
         let module = file_name.trim_end_matches(".rs");
-        if module.ends_with("tests") {
+        if module.ends_with("tests") || module == "fixtures" {
             continue;
         }
         let prefix = match module {
@@ -89,5 +97,5 @@ fn first_word(text: &str) -> String {
 /// The paths of the library's types in a Rust name, which includes the generic arguments.
 pub(super) fn library_types(rust_name: &str) -> impl Iterator<Item = &str> {
     let paths = rust_name.split(['<', '>', '(', ')', '[', ']', ',', ';', ' ', '&']);
-    paths.filter_map(|path| path.strip_prefix("mosaik::"))
+    paths.filter(|path| path.starts_with("mosaik"))
 }

@@ -2,13 +2,13 @@
 
 use std::{collections::BTreeSet, fs};
 
-use serde::{Deserialize, Serialize};
-
-use super::{
+use mosaik_base::fuzz::formats::{
     Encoding, Format, JsonType, PostcardType,
     files::{Folder, Missing, Pinned, Sample},
-    sources,
 };
+use serde::{Deserialize, Serialize};
+
+use super::sources;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 

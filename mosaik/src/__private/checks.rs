@@ -7,7 +7,9 @@ use std::marker::PhantomData;
 
 use serde::{Serialize, de::DeserializeOwned};
 
+#[cfg(feature = "groups")]
 use super::Stored;
+#[cfg(feature = "groups")]
 use crate::collections::Collection;
 
 /// `T`, provided that `CHECK` compiles.
@@ -139,11 +141,13 @@ pub trait Unshared {
 impl<T: ?Sized> Unshared for Owner<T> {}
 
 /// Compiles if `T` is a replicated collection.
+#[cfg(feature = "groups")]
 pub const fn collection<T: Collection>() -> bool {
     true
 }
 
 /// Compiles if the keys and values of `T` can be replicated.
+#[cfg(feature = "groups")]
 pub const fn stored<T: Stored>() -> bool {
     true
 }

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use anyhow::anyhow;
+use mosaik_base::rt;
 use tracing::warn;
 
 use super::{output::printable, signal::End};
-use crate::{network::Network, rt};
+use crate::network::Network;
 
 /// The time between two checks. A command that gives up after its search for peers ends before the first check.
 const INTERVAL: Duration = Duration::from_secs(6);

@@ -7,6 +7,9 @@ use clap::{
     builder::{PossibleValuesParser, TypedValueParser as _, UnknownArgumentValueParser},
 };
 use clap_complete::Shell;
+use mosaik_base::{error_text::ErrorText, id::SecretKey};
+use mosaik_net::tickets::AccessTicket;
+use mosaik_streams as streams;
 
 pub(super) use super::secrets::GroupKey;
 use super::{
@@ -22,15 +25,11 @@ use super::{
     variables::{Credential, VariableOnly, literal, parse_switch},
 };
 use crate::{
-    error_text::ErrorText,
-    id::SecretKey,
     insight::Doubt,
     network::{
         Start,
         values::{PeerList, parse_access_ticket, parse_secret_key, plain, read_secret},
     },
-    streams,
-    tickets::AccessTicket,
 };
 
 /// How long a node may take to give its status before it counts as silent, unless `--timeout` is given.

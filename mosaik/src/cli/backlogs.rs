@@ -2,12 +2,10 @@
 
 use std::cmp::Reverse;
 
+use mosaik_base::compact::Order as _;
 use serde::Serialize;
 
-use crate::{
-    compact::Order as _,
-    insight::{Severity, Survey},
-};
+use crate::insight::{Severity, Survey};
 
 pub(super) const HEADERS: [&str; 7] =
     ["Outbox", "To", "State", "Flow", "Sent", "Backlog", "Oldest"];

@@ -3,6 +3,10 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
+use mosaik_base::{
+    id::Ticket,
+    rt::{self, join_all},
+};
 
 use super::{
     admission,
@@ -12,11 +16,7 @@ use super::{
     output::{network_label, note, print},
     signal::{End, Interrupt},
 };
-use crate::{
-    id::Ticket,
-    network::Network,
-    rt::{self, join_all},
-};
+use crate::network::Network;
 
 /// How often to check whether the node has an address yet.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -3,8 +3,7 @@
 use std::{cell::OnceCell, fmt};
 
 use futures::future::{BoxFuture, Shared};
-
-use crate::discovery::Discovery;
+use mosaik_net::discovery::Discovery;
 
 tokio::task_local! {
     /// The console of the command that is being polled.

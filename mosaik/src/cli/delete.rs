@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
+use mosaik_base::id::PeerId;
 
 use super::{
     names, node,
@@ -13,7 +14,6 @@ use super::{
 };
 use crate::{
     groups::layer::CharterId,
-    id::PeerId,
     insight::{DeleteError, Deletion, DeletionPlan},
     network::Network,
 };

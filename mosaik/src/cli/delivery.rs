@@ -1,6 +1,7 @@
 //! Tracks which published lines reached enough consumers and which are lost.
 
-use crate::{compact::Order as _, streams::ReceivedRange};
+use mosaik_base::compact::Order as _;
+use mosaik_streams::ReceivedRange;
 
 /// The delivery state of a sequence of lines. Each line must reach `needed` consumers.
 #[derive(Debug)]

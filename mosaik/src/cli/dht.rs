@@ -1,5 +1,7 @@
 //! `mosaik dht`: prints the DHT records through which a network's nodes find each other.
 
+use mosaik_base::{id::NetworkId, rt};
+use mosaik_net::discovery::dht::{Config, Keys, published};
 use serde_json::json;
 
 use super::{
@@ -8,11 +10,6 @@ use super::{
     output::{note, print},
     peers::address_strings,
     signal::{End, Interrupt},
-};
-use crate::{
-    discovery::dht::{Config, Keys, published},
-    id::NetworkId,
-    rt,
 };
 
 pub(super) async fn run(args: Dht, interrupt: &Interrupt) -> anyhow::Result<End> {

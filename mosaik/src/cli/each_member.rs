@@ -1,16 +1,14 @@
 //! The common part of `mosaik group verify` and `mosaik group compact`, which print one result for each member of a group.
 
 use futures::FutureExt as _;
+use mosaik_base::id::PeerId;
 
 use super::{
     keyed, node, output,
     peers::settled,
     signal::{End, Interrupt},
 };
-use crate::{
-    id::PeerId,
-    network::{Builder, Network},
-};
+use crate::network::{Builder, Network};
 
 /// One of the groups for which the name on the command line stands.
 pub(super) struct Target<'a> {

@@ -2,7 +2,7 @@
 
 use std::io::{self, Read};
 
-use crate::error_text::{ErrorText, error_text};
+use mosaik_base::error_text::{ErrorText, error_text};
 
 /// Byte-order marks, and the encodings that they choose.
 const MARKS: [(&[u8], Encoding); 3] = [

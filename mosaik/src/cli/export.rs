@@ -9,6 +9,10 @@ use std::{
 use anyhow::Context as _;
 use data_encoding::HEXLOWER;
 use indicatif::{HumanBytes, ProgressBar, ProgressFinish, ProgressStyle};
+use mosaik_base::rt::{
+    self,
+    fs::{self, File},
+};
 
 use super::{
     args::Export,
@@ -22,10 +26,6 @@ use super::{
 use crate::{
     groups::{ExportError, ExportHeader, Exporting},
     network::Network,
-    rt::{
-        self,
-        fs::{self, File},
-    },
 };
 
 /// How often the progress bar is redrawn while no data arrives.

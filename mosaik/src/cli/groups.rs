@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, fmt::Write as _};
 
 use data_encoding::HEXLOWER;
+use mosaik_base::{id::PeerNames, rt, status::suggest};
 use serde_json::{Value, json};
 
 use super::{
@@ -14,10 +15,7 @@ use super::{
 };
 use crate::{
     groups::{GroupReport, MemberReport, Part, ReportError, SchemaReport},
-    id::PeerNames,
     network::Network,
-    rt,
-    status::suggest,
 };
 
 pub(super) async fn run(args: Groups, interrupt: &Interrupt) -> anyhow::Result<End> {

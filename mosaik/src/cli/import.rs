@@ -5,6 +5,7 @@ use std::{fs::File, io::BufReader, path::Path, time::Duration};
 use anyhow::{Context as _, bail};
 use data_encoding::HEXLOWER;
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
+use mosaik_base::{id::PeerId, rt};
 use serde_json::json;
 
 use super::{
@@ -19,9 +20,7 @@ use super::{
 };
 use crate::{
     groups::{Export, ExportError, ExportHeader, ImportStep, Importing, Refusal},
-    id::PeerId,
     network::Network,
-    rt,
 };
 
 /// How often the progress bar is redrawn while there is no progress.

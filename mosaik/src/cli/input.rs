@@ -3,15 +3,15 @@
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
 use anyhow::{anyhow, bail};
-use tokio::sync::mpsc;
-use tracing::Span;
-
-use super::encoding::Encoding;
-use crate::{
+use mosaik_base::{
     error_text::ErrorText,
     rt::{self, Tasks},
     wire::MAX_FRAME,
 };
+use tokio::sync::mpsc;
+use tracing::Span;
+
+use super::encoding::Encoding;
 
 /// The size of the read buffer, in bytes.
 const READ_SIZE: usize = 128 * 1024;

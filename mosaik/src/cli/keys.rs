@@ -8,16 +8,16 @@ use std::{
 
 use anyhow::{Context as _, anyhow};
 use clap::Args;
-
-use super::secrets::GroupKey;
-use crate::{
+use mosaik_base::{
     compact::VecMap,
-    discovery::Discovery,
     id::{
         GroupId,
         keyed::{directory_name, family_of_directory, split},
     },
 };
+use mosaik_net::discovery::Discovery;
+
+use super::secrets::GroupKey;
 
 #[derive(Debug, Args)]
 pub(super) struct KeyOptions {

@@ -4,14 +4,14 @@
 
 use std::cmp::Reverse;
 
-use serde::Serialize;
-
-use crate::{
+use mosaik_base::{
     compact::{Order as _, VecMap},
     id::PeerId,
-    insight::{Calls, Latency, Recent, Severity, Survey},
     status::Verdict,
 };
+use serde::Serialize;
+
+use crate::insight::{Calls, Latency, Recent, Severity, Survey};
 
 pub(super) const HEADERS: [&str; 9] = [
     "Method",

@@ -7,14 +7,16 @@
 use std::{sync::OnceLock, time::Duration};
 
 use anyhow::Context as _;
+use mosaik_base::{
+    id::{PeerNames, Sentence},
+    rt,
+};
+use mosaik_net::discovery::Discovery;
 
 use super::signal::End;
 use crate::{
-    discovery::Discovery,
     groups::GroupReport,
-    id::{PeerNames, Sentence},
     network::{Builder, Network},
-    rt,
 };
 
 /// How long a node may take to give the names that it remembers.

@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 use clap::{
     ArgMatches, Args, Command, Error, FromArgMatches, error::ErrorKind, parser::ValueSource,
 };
-
-use crate::id::NetworkId;
+use mosaik_base::id::NetworkId;
 
 /// Unrelated users share this network name, so its nodes are not looked up in the DHT.
 pub(super) const DEFAULT_NETWORK: &str = "mosaik";

@@ -3,6 +3,7 @@
 use std::{fmt, net::SocketAddr, time::Duration};
 
 use anyhow::Context as _;
+use mosaik_base::rt;
 
 use super::{
     admission,
@@ -11,10 +12,7 @@ use super::{
     output::note,
     signal::{End, Interrupt},
 };
-use crate::{
-    network::{Builder, Network},
-    rt,
-};
+use crate::network::{Builder, Network};
 
 #[cfg(any(feature = "dht", feature = "lan"))]
 use super::networks::DEFAULT_NETWORK;

@@ -3,6 +3,7 @@
 use std::{cell::OnceCell, time::Duration};
 
 use futures::{StreamExt as _, stream};
+use mosaik_base::id::{GroupId, PeerId};
 
 use super::{
     keys::Keys,
@@ -11,7 +12,6 @@ use super::{
 };
 use crate::{
     groups::Unanswered,
-    id::{GroupId, PeerId},
     network::{Builder, Network},
     outbox::operator::{FieldKinds, Operator},
 };

@@ -7,12 +7,12 @@ use std::{
 };
 
 use anyhow::Context as _;
-
-use super::names;
-use crate::{
+use mosaik_base::{
     rt,
     status::text::{escaped, needs_escape},
 };
+
+use super::names;
 
 /// The size of the output buffer, in bytes.
 const BUFFER: usize = 64 * 1024;

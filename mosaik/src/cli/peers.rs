@@ -5,6 +5,12 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
+use mosaik_base::{
+    compact::VecMap,
+    id::{PeerAddr, PeerId},
+    rt,
+};
+use mosaik_net::discovery::{Catalog, Entry, Role};
 use serde_json::{Value, json};
 
 use super::{
@@ -13,13 +19,7 @@ use super::{
     output::{Output, Reader, note, print, printable},
     signal::{End, Interrupt},
 };
-use crate::{
-    compact::VecMap,
-    discovery::{Catalog, Entry, Role},
-    id::{PeerAddr, PeerId},
-    network::Network,
-    rt,
-};
+use crate::network::Network;
 
 /// The catalog counts as complete after this long without a change.
 const QUIET: Duration = Duration::from_secs(1);

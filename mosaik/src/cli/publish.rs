@@ -3,6 +3,9 @@
 use std::{cell::Cell, collections::VecDeque, fmt, pin::pin, time::Duration};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
+use mosaik_base::rt::{self, Instant};
+use mosaik_net::declare::EncodedMessage;
+use mosaik_streams::{Condition, Producer, SendError, TrySendError};
 use serde::Serialize;
 
 use super::{
@@ -16,11 +19,8 @@ use super::{
     typed::{any_consumer, unless_typed},
 };
 use crate::{
-    declare::EncodedMessage,
     dynamic::{self, Batch, Client, Input},
     network::Network,
-    rt::{self, Instant},
-    streams::{Condition, Producer, SendError, TrySendError},
 };
 
 /// How often delivery is checked while idle.
@@ -227,6 +227,7 @@ where
                     self.sent(sent)?;
                 }
                 Err(TrySendError::Failed(error)) => self.sent(Err(error))?,
+                Err(error) => anyhow::bail!("{error}"),
             }
         }
         // A line counts as lost if its consumer is killed before the acknowledgement.

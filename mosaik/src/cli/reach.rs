@@ -3,9 +3,11 @@
 use std::{ffi::OsStr, net::SocketAddr, path::PathBuf};
 
 use clap::{Arg, Args, Command, Error, builder::TypedValueParser, parser::ValueSource};
+use mosaik_base::error_text::ErrorText;
+use mosaik_net::transport::parse_relay;
 
 use super::variables::{Credential, literal};
-use crate::{error_text::ErrorText, network::values::read_secret, transport::parse_relay};
+use crate::network::values::read_secret;
 
 #[derive(Debug, Args)]
 pub(super) struct Reach {

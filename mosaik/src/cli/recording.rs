@@ -10,6 +10,10 @@ use std::{
 
 use anyhow::{Context as _, bail, ensure};
 use clap::{Args, Subcommand};
+use mosaik_base::{
+    id::{PeerId, PeerNames},
+    rt::{self, fs},
+};
 use time::UtcDateTime;
 
 use super::{
@@ -25,9 +29,7 @@ use crate::{
         ExportError,
         recording::{Assembler, Call, Calls, Frame, LogStream, Part, Position, Reader, Writer},
     },
-    id::{PeerId, PeerNames},
     network::Network,
-    rt::{self, fs},
 };
 
 /// The pause before a follower asks again, after a failure or an answer without a quorum.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use indicatif::{ProgressBar, ProgressStyle};
+use mosaik_base::{id::PeerId, status::suggest};
 
 use super::{
     args::Recover,
@@ -14,7 +15,6 @@ use super::{
     waiting::announced,
     watcher::resolve,
 };
-use crate::{id::PeerId, status::suggest};
 
 /// How often the spinner is redrawn.
 const TICK: Duration = Duration::from_millis(200);

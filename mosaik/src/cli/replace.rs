@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::bail;
 use clap::Args;
+use mosaik_base::rt::{self, fs};
 
 use super::output::{network_label, note};
-use crate::rt::{self, fs};
 
 /// The context of each error of a save.
 pub(super) const UNSAVED: &str =

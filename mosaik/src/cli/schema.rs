@@ -3,6 +3,16 @@
 use std::{cell::Cell, collections::BTreeSet, path::Path};
 
 use anyhow::{Context as _, ensure};
+use mosaik_base::{
+    compact::{Order as _, VecMap},
+    id::{
+        GroupId, TOPIC_PREFIX, TopicId,
+        keyed::{directory_name, group_name},
+    },
+    schema::Schema,
+};
+use mosaik_net::declare::{Described, Description, Place};
+use mosaik_services::DynamicMethod;
 
 use super::{
     args::{self, SchemaAction},
@@ -15,18 +25,10 @@ use super::{
 };
 use crate::{
     collections::outline::Outline,
-    compact::{Order as _, VecMap},
-    declare::{Described, Description, Place},
     dynamic::{methods_of, servers_of},
     groups::{GroupReport, Upgrade, UpgradeError},
-    id::{
-        GroupId, TOPIC_PREFIX, TopicId,
-        keyed::{directory_name, group_name},
-    },
     keyed::KeyPhase,
     network::{Network, ProgramSchemas},
-    schema::Schema,
-    services::DynamicMethod,
     topics::{backup::is_topic, operator::Operator},
 };
 

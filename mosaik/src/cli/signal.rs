@@ -3,9 +3,8 @@
 use std::{process, time::Duration};
 
 use anyhow::Context as _;
+use mosaik_base::rt::{self, Signals, Tasks, watch};
 use tracing::Span;
-
-use crate::rt::{self, Signals, Tasks, watch};
 
 /// The outcome of a command that did not fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,12 +7,10 @@ use std::{
 };
 
 use anyhow::Context as _;
+use mosaik_base::rt::{self, Instant, fs};
+use mosaik_streams::Position;
 
 use super::output::note;
-use crate::{
-    rt::{self, Instant, fs},
-    streams::Position,
-};
 
 /// The minimum time between two writes.
 const INTERVAL: Duration = Duration::from_secs(1);

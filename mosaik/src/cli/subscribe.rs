@@ -6,6 +6,8 @@ use anyhow::{bail, ensure};
 use bytes::Bytes;
 use data_encoding::HEXLOWER;
 use futures::FutureExt as _;
+use mosaik_base::{error_text::ErrorText, id::PeerId, rt, wire};
+use mosaik_streams::{Consumer, Event, RecvError};
 use serde_json::json;
 use tokio::task::coop::unconstrained;
 use tracing::info;
@@ -20,12 +22,7 @@ use super::{
 };
 use crate::{
     dynamic::{Client, Format, Formats},
-    error_text::ErrorText,
-    id::PeerId,
     network::Network,
-    rt,
-    streams::{Consumer, Event, RecvError},
-    wire,
 };
 
 pub(super) async fn run(args: Subscribe, interrupt: &Interrupt) -> anyhow::Result<End> {
@@ -143,7 +140,7 @@ fn consume(
     let consumer = builder.build_raw();
     match consumer.closed() {
         RecvError::Refused(reason) => bail!(reason),
-        RecvError::Closed | RecvError::Lagged { .. } => Ok(consumer),
+        _ => Ok(consumer),
     }
 }
 
@@ -253,10 +250,7 @@ impl Printer {
                 peer.short()
             )),
             // The library warns about an incomplete history.
-            Event::Datum(_)
-            | Event::Abandoned { .. }
-            | Event::HistoryEnd(_)
-            | Event::HistoryIncomplete(_) => {}
+            _ => {}
         }
     }
 }

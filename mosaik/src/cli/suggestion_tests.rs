@@ -3,15 +3,15 @@
 use std::{fs, path::Path, process::Command};
 
 use clap::{ArgMatches, CommandFactory as _};
-
-use super::{args::Cli, output::printable};
-use crate::{
+use mosaik_base::{
     id::SecretKey,
     status::{
         suggest,
         suggestion::{commands_in, shorten},
     },
 };
+
+use super::{args::Cli, output::printable};
 
 const NAMES: [&str; 6] = [
     "a/b",

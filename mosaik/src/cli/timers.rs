@@ -1,6 +1,7 @@
 //! `mosaik group timers`: lists the pending timers of a group.
 
 use anyhow::{Context as _, bail};
+use mosaik_base::rt;
 use serde_json::json;
 
 use super::{
@@ -10,7 +11,6 @@ use super::{
     peers::settled,
     signal::{End, Interrupt},
 };
-use crate::rt;
 
 pub(super) async fn run(args: Timers, interrupt: &Interrupt) -> anyhow::Result<End> {
     let builder = node::builder(&args.network.name, &args.node, 0)?;

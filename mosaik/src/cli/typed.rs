@@ -3,16 +3,18 @@
 use std::{cell::Cell, time::Duration};
 
 use futures::future::LocalBoxFuture;
+use mosaik_base::{
+    id::{PeerId, TopicId},
+    rt,
+    schema::Schema,
+};
+use mosaik_net::discovery::Catalog;
+use mosaik_streams::ConsumedType;
 
 use super::output::{note, printable};
 use crate::{
-    discovery::Catalog,
     dynamic::{Client, ErrorKind},
-    id::{PeerId, TopicId},
     network::Network,
-    rt,
-    schema::Schema,
-    streams::ConsumedType,
 };
 
 /// How long a producer of text is held back while no consumer is known.

@@ -6,9 +6,9 @@ use clap::{
     Arg, ArgAction, ArgMatches, Command, Error, builder::TypedValueParser, error::ErrorKind,
     parser::ValueSource,
 };
+use mosaik_base::error_text::ErrorText;
 
 use crate::{
-    error_text::ErrorText,
     insight::Doubt,
     network::{
         values::{is_true, plain},

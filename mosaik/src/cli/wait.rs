@@ -4,6 +4,12 @@ use std::{collections::BTreeSet, fmt::Write as _, future, time::Duration};
 
 use anyhow::{Context as _, bail};
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
+use mosaik_base::{
+    compact::VecMap,
+    id::{GroupId, PeerId, keyed::directory_name},
+    rt,
+    status::suggest,
+};
 use serde_json::json;
 
 use super::{
@@ -16,12 +22,8 @@ use super::{
     waiting::{self, QUIET, announced},
 };
 use crate::{
-    compact::VecMap,
     groups::{GroupReport, MemberReport, MemberRole, RepairError},
-    id::{GroupId, PeerId, keyed::directory_name},
     network::Network,
-    rt,
-    status::suggest,
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

@@ -3,12 +3,12 @@
 use std::{fmt, pin::pin, time::Duration};
 
 use anyhow::bail;
+use mosaik_base::rt;
 
 use super::output::{note, printable};
 use crate::{
     groups::{GroupReport, MemberRole, Part},
     network::Network,
-    rt,
 };
 
 /// How long a subcommand may wait in silence.

@@ -5,6 +5,8 @@ use std::time::Duration;
 use anyhow::bail;
 use clap::Args;
 use futures::future::OptionFuture;
+use mosaik_base::{compact::Order as _, id::PeerId};
+use mosaik_net::discovery::WATCHER;
 
 use super::{
     admission,
@@ -15,9 +17,6 @@ use super::{
     signal::{End, Interrupt},
 };
 use crate::{
-    compact::Order as _,
-    discovery::WATCHER,
-    id::PeerId,
     insight::{self, Survey},
     network::{Builder, Network},
 };

@@ -5,6 +5,8 @@
 
 use std::{any::Any, sync::Arc};
 
+use mosaik_base::wire::Rules;
+
 use super::state::{
     State,
     changes::{AnyChanges, Changes},
@@ -13,7 +15,6 @@ use super::state::{
     stamp::{Stamp, Stamps},
     ttl::Expiry,
 };
-use crate::wire::Rules;
 
 /// The invariant that makes the downcasts succeed.
 const LAYOUT_INVARIANT: &str = "a handle's type and index come from the store's layout";

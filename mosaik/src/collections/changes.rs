@@ -7,6 +7,7 @@ use futures::{
     future::BoxFuture,
     stream::{self, BoxStream, Fuse},
 };
+use mosaik_base::rt::{self, wrapped_stream};
 
 use super::{
     any_state::{SharedState, typed, typed_arc},
@@ -15,10 +16,7 @@ use super::{
     store::Store,
     store_layout::{HandleOf, Stored},
 };
-use crate::{
-    groups::{Cursor, Version},
-    rt::{self, wrapped_stream},
-};
+use crate::groups::{Cursor, Version};
 
 /// Delay before a feed asks again where the log ends.
 const RETRY: Duration = Duration::from_millis(500);

@@ -16,9 +16,8 @@ use std::{
     time::Duration,
 };
 
+use mosaik_base::rt::{self, Instant, lock};
 use tokio::sync::{Mutex as Queue, OwnedMutexGuard};
-
-use crate::rt::{self, Instant, lock};
 
 /// The longest wait for a turn before an attempt. The program may have stopped polling the transaction that has the turn.
 const MAX_WAIT: Duration = Duration::from_millis(100);

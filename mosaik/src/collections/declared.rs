@@ -2,6 +2,12 @@
 
 use std::{fmt, marker::PhantomData};
 
+use mosaik_base::{
+    error_text::ErrorText,
+    schema::{Schema, SchemaError},
+};
+use mosaik_net::declare::{self, Declaration, GroupDecl, SchemaSource};
+
 use super::{
     builder::Builder,
     handle::Handle,
@@ -12,14 +18,9 @@ use super::{
     transaction::{Outcome, Proposal, transact},
     ttl_task,
 };
-use crate::{
-    declare::{self, Declaration, GroupDecl, SchemaSource},
-    error_text::ErrorText,
-    groups::{
-        Group, GroupBuilder, GroupError, Groups, Listing, Options, Refusal, Version, number,
-        recording::StateType,
-    },
-    schema::{Schema, SchemaError},
+use crate::groups::{
+    Group, GroupBuilder, GroupError, Groups, Listing, Options, Refusal, Version, number,
+    recording::StateType,
 };
 
 /// The collections of a `#[mosaik::replicated]` type. Implemented by the marker type that

@@ -19,11 +19,12 @@
 
 use std::{mem, sync::Arc};
 
+use mosaik_base::rt;
+
 use super::{
     any_state::{AnyState, SharedState},
     state::FREED_ASIDE,
 };
-use crate::rt;
 
 /// An old copy that still has readers is kept only if it lags by at most this many writes. Such a
 /// copy holds removed values in memory until the next write. The limit is low in tests so that they

@@ -15,15 +15,14 @@ use std::{
     },
 };
 
+use mosaik_base::rt::lock;
+
 use super::{
     any_state::SharedState,
     reading::{Source, Step},
     state::changes::AnyChanges,
 };
-use crate::{
-    groups::{Cursor, TermStarts},
-    rt::lock,
-};
+use crate::groups::{Cursor, TermStarts};
 
 /// Maximum number of changes per collection that a node keeps for its feeds.
 pub(super) const MAX_HELD: usize = 4096;

@@ -6,6 +6,11 @@
 use std::fmt;
 
 use bytes::Bytes;
+use mosaik_base::{
+    schema::Schema,
+    wire::{self, DecodeError, EncodeError},
+};
+use mosaik_net::declare::EncodedMessage;
 
 use super::{
     cell::state::{CellWrite, CellWrote},
@@ -15,12 +20,7 @@ use super::{
     state::stamp::Mark,
     vec::state::VecWrote,
 };
-use crate::{
-    declare::EncodedMessage,
-    groups::GroupSchema,
-    schema::Schema,
-    wire::{self, DecodeError, EncodeError},
-};
+use crate::groups::GroupSchema;
 
 /// One collection of a store whose types this program lacks.
 #[derive(Debug)]

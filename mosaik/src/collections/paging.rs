@@ -4,6 +4,7 @@
 //! linearizable query of its own, so any member can serve the next page, at any later time.
 
 use bytes::Bytes;
+use mosaik_base::wire::Rules;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use super::state::{
@@ -14,7 +15,7 @@ use super::{
     any_state::AnyState,
     state::{pager::Pager, rows::Row, stamp::Origin},
 };
-use crate::{groups::number, wire::Rules};
+use crate::groups::number;
 
 /// The number of the query. No method can have this name.
 pub(crate) const PAGE: u64 = number("mosaik::page");

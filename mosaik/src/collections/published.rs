@@ -11,6 +11,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
+use mosaik_base::rt::{self, Instant, watch};
 
 use super::{
     any_state::{SharedState, typed, typed_arc},
@@ -23,7 +24,6 @@ use super::{
         ttl::Expiry,
     },
 };
-use crate::rt::{self, Instant, watch};
 
 /// The state of a collection, which a reader downcasts.
 pub(super) type PublishedState = Arc<dyn Any + Send + Sync>;

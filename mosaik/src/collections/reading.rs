@@ -12,19 +12,19 @@ use std::{
 
 use bytes::Bytes;
 use futures::{FutureExt as _, SinkExt as _, StreamExt as _, channel::mpsc};
+use mosaik_base::{
+    compact::VecMap,
+    error_text::ErrorText,
+    rt::{self, Instant, Tasks, lock},
+    wire::Rules,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{
     any_state::SharedState,
     state::rows::{Row, Rows, Verb, Written},
 };
-use crate::{
-    compact::VecMap,
-    error_text::ErrorText,
-    groups::{GroupSchema, Program, number},
-    rt::{self, Instant, Tasks, lock},
-    wire::Rules,
-};
+use crate::groups::{GroupSchema, Program, number};
 
 /// The number of the query. No method can have this name.
 pub(crate) const READ: u64 = number("mosaik::read");

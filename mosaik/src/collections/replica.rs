@@ -5,6 +5,13 @@
 
 use std::{fmt, marker::PhantomData, sync::Arc};
 
+use mosaik_base::{
+    compact::Opaque,
+    error_text::{ErrorText, error_text},
+    schema::Schema,
+    wire::{self, Window},
+};
+use mosaik_net::declare::SchemaSource;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::{
@@ -18,16 +25,9 @@ use super::{
     },
     store_state::{DecodedPart, States},
 };
-use crate::{
-    compact::Opaque,
-    declare::SchemaSource,
-    error_text::{ErrorText, error_text},
-    groups::{
-        Application, AskError, ConversionCursor, Ctx, Cursor, Here, Interface, Program, Rebase,
-        Reply, Role, TRANSACTION, Unencodable, Unknown, number,
-    },
-    schema::Schema,
-    wire::{self, Window},
+use crate::groups::{
+    Application, AskError, ConversionCursor, Ctx, Cursor, Here, Interface, Program, Rebase, Reply,
+    Role, TRANSACTION, Unencodable, Unknown, number,
 };
 
 /// Describes the collections of a store.

@@ -5,6 +5,8 @@
 
 use std::{any::Any, fmt, mem, sync::Arc};
 
+use mosaik_base::compact::Opaque;
+
 use super::{
     any_state::{AnyState, SharedState},
     double_buffer::DoubleBuffer,
@@ -15,10 +17,7 @@ use super::{
         ttl::Expiry,
     },
 };
-use crate::{
-    compact::Opaque,
-    groups::{Ctx, Cursor},
-};
+use crate::groups::{Ctx, Cursor};
 
 /// The time that the first lease to end has left, in milliseconds, in an export of mosaik 0.1.1 or
 /// older. Such an export does not say at which uptime it was made.

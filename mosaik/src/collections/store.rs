@@ -2,15 +2,16 @@
 
 use std::{fmt, pin::pin, sync::Arc};
 
-use super::published::{Published, StoreSnapshot};
-use crate::{
+use mosaik_base::{
     compact::Opaque,
-    groups::{
-        Events, Group, GroupError, GroupExplanation, Member, Preference, RecoverError,
-        TransferError, Version, When,
-    },
     id::{GroupId, PeerId},
     wire::Rules,
+};
+
+use super::published::{Published, StoreSnapshot};
+use crate::groups::{
+    Events, Group, GroupError, GroupExplanation, Member, Preference, RecoverError, TransferError,
+    Version, When,
 };
 
 /// A handle to a store as a whole. Every handle of a collection, or of a struct of collections,
@@ -214,7 +215,7 @@ impl Store {
     /// Borrows the published snapshot, without waiting. Panics unless the store is loaded.
     #[track_caller]
     pub(super) fn snapshot(&self) -> arc_swap::Guard<Arc<StoreSnapshot>> {
-        self.group.joined().assert_loaded();
+        crate::groups::assert_loaded(self.group.joined());
         self.published.load()
     }
 

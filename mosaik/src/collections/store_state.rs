@@ -6,6 +6,7 @@
 
 use std::{any::Any, sync::Arc};
 
+use mosaik_base::{error_text::ErrorText, wire::Window};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
@@ -13,11 +14,7 @@ use super::{
     slots::{AnyPart, Slots},
     state::{State, changes::Changes},
 };
-use crate::{
-    error_text::ErrorText,
-    groups::{Interface, Reply, Unencodable, Unknown},
-    wire::Window,
-};
+use crate::groups::{Interface, Reply, Unencodable, Unknown};
 
 /// A type-level list of states: `(first, rest)`, terminated by `()`.
 pub trait States: Default + DeserializeOwned + Send + Sync + 'static {

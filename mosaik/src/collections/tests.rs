@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use mosaik_base::{schema::Schema, wire};
+use mosaik_net::declare::SchemaSource;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -18,12 +20,7 @@ use super::{
     transaction::{Draft, Proposal},
     vec::state::{VecState, VecWrite},
 };
-use crate::{
-    declare::SchemaSource,
-    groups::{Application, Ctx, Cursor, Reply, TRANSACTION, number},
-    schema::Schema,
-    wire,
-};
+use crate::groups::{Application, Ctx, Cursor, Reply, TRANSACTION, number};
 
 type Prices = MapState<String, u64>;
 type PriceStore = Replica<Alone<Prices>>;
@@ -416,7 +413,7 @@ fn malformed_transaction_fails_to_decode() {
 fn imported_lock_keeps_lease_and_token_floor() {
     type LockStore = Replica<Alone<LockState>>;
     let acquire = |store: &mut LockStore, now, lease| {
-        let peer = crate::id::PeerId::from_bytes([1; 32]);
+        let peer = mosaik_base::id::PeerId::from_bytes([1; 32]);
         let write = wire::encode(&LockWrite::Acquire { peer, lease }).unwrap();
         match wire::decode(&apply(store, &Ctx::example_at(now), WRITE, &write)).unwrap() {
             LockWrote::Held(holder, _) => (holder.token, holder.until),

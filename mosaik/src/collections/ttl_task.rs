@@ -8,10 +8,11 @@
 
 use std::{pin::pin, time::Duration};
 
+use mosaik_base::rt;
 use tracing::debug;
 
 use super::{replica::EXPIRE, store::Store};
-use crate::{groups::number, rt};
+use crate::groups::number;
 
 /// Minimum and maximum interval at which a follower checks whether it has become the leader.
 const LEADER_POLL: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(5)];

@@ -2,14 +2,11 @@
 
 use std::{fmt, time::Duration};
 
+use mosaik_base::{id::PeerId, schema::Dialect};
+use mosaik_net::declare::{Described, Description};
+
 use super::error::{Error, ErrorKind};
-use crate::{
-    declare::{Described, Description},
-    groups::Options,
-    id::PeerId,
-    network::Network,
-    schema::Dialect,
-};
+use crate::{groups::Options, network::Network};
 
 /// Opens the groups, stores, services and topics of other nodes by their names.
 ///

@@ -1,17 +1,17 @@
 //! Asks a node with the declared type for what a schema lacks: present defaults, and the check of each JSON leaf.
 
 use bytes::Bytes;
+use mosaik_base::{
+    error_text::ErrorText,
+    id::PeerId,
+    schema::{FullSchema, Schema},
+};
+use mosaik_net::declare::{Described, Place, Unchecked};
 
 use super::{
     client::Client,
     error::{Error, ErrorKind, REJECTED},
     value::{Batch, Input},
-};
-use crate::{
-    declare::{Described, Place, Unchecked},
-    error_text::ErrorText,
-    id::PeerId,
-    schema::{FullSchema, Schema},
 };
 
 /// The nodes that declare one type.

@@ -2,6 +2,11 @@
 
 use std::{fmt, future::poll_fn, slice};
 
+use mosaik_base::{
+    id::GroupId,
+    schema::{Dialect, JsonText, Schema},
+};
+use mosaik_net::declare::{self, Described, Description};
 use serde_json::Value;
 
 use super::{
@@ -14,10 +19,7 @@ use super::{
     value::{Batch, Input, describe_topic},
 };
 use crate::{
-    declare::{self, Described, Description},
     groups::layer::Principal,
-    id::GroupId,
-    schema::{Dialect, JsonText, Schema},
     topics::{
         CommitError, MAX_DATUM, ReadError, Sent, TopicPosition,
         operator::{

@@ -2,11 +2,12 @@
 
 use std::fmt;
 
+use mosaik_base::compact::Order as _;
+use mosaik_services::{CallError, Cause, Outcome};
+use mosaik_streams::SendError;
+
 use crate::{
-    compact::Order as _,
     groups::{GroupError, Refusal},
-    services::{CallError, Cause, Outcome},
-    streams::SendError,
     topics::{AppendError, operator::OperatorError},
 };
 
@@ -159,7 +160,7 @@ impl Error {
             SendError::Undelivered(_) | SendError::Unacknowledged(_) | SendError::NoWorker(_) => {
                 ErrorKind::Unavailable
             }
-            SendError::Closed => ErrorKind::Failed,
+            _ => ErrorKind::Failed,
         };
         kind.because(error)
     }

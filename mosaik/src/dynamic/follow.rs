@@ -2,16 +2,13 @@
 
 use std::fmt;
 
+use mosaik_base::{id::GroupId, schema::JsonText, status::suggest};
+
 use super::{
     error::{Error, ErrorKind},
     group::Group,
 };
-use crate::{
-    groups::{Cursor, DynamicFollower, GroupError, GroupReport},
-    id::GroupId,
-    schema::JsonText,
-    status::suggest,
-};
+use crate::groups::{Cursor, DynamicFollower, GroupError, GroupReport};
 
 /// The largest encoded state that is fetched, in bytes: 64 MiB.
 const MAX_STATE: u64 = 64 * 1024 * 1024;

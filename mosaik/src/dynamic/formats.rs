@@ -5,20 +5,22 @@ use std::{
     time::Duration,
 };
 
-use serde_json::Value;
-use tracing::{Span, debug};
-
-use super::client::Client;
-use crate::{
+use mosaik_base::{
     compact::VecMap,
-    declare::{Described, Description, Place},
-    discovery::Catalog,
     error_text::ErrorText,
     id::{PeerId, TopicId},
     rt::{self, Tasks, watch},
     schema::{Dialect, Fingerprint, JsonText, Schema},
     wire,
 };
+use mosaik_net::{
+    declare::{Described, Description, Place},
+    discovery::Catalog,
+};
+use serde_json::Value;
+use tracing::{Span, debug};
+
+use super::client::Client;
 
 /// The maximum number of schema requests to a producer.
 const TRIES: usize = 3;

@@ -3,6 +3,8 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use mosaik_base::{id::GroupId, schema::Schema, status::suggest};
+use mosaik_net::declare::{Described, Description, Place};
 use serde_json::{Value, json};
 
 use super::{
@@ -15,12 +17,8 @@ use super::{
 };
 use crate::{
     collections::outline::Outline,
-    declare::{Described, Description, Place},
     groups::{Cursor, DynamicClient, GroupError, GroupSchema, Method, Options, layer::Principal},
-    id::GroupId,
     network::Network,
-    schema::Schema,
-    status::suggest,
 };
 
 /// A client of a group, from [`Client::group`].
@@ -65,11 +63,9 @@ impl Client {
             return Err(ErrorKind::NotFound.because(why));
         }
         let hosts = Hosts::note(&self.network, Subject::Group(GroupId::from_name(name)));
-        let options = Options {
-            key: self.key.clone(),
-            command_timeout: self.timeout,
-            ..Options::default()
-        };
+        let mut options = Options::default();
+        options.key = self.key.clone();
+        options.command_timeout = self.timeout;
         let connecting = DynamicClient::connect(self.network.groups().clone(), name, options);
         let (untyped, mut schema) = Box::pin(connecting).await.map_err(|error| {
             Error::of_group(error).context(format!("cannot connect to `{name}`"))

@@ -1,11 +1,12 @@
 //! Notices that the types of a name may have changed, because other processes serve it.
 
-use crate::{
+use mosaik_base::{
     compact::VecSet,
-    discovery::Entry,
     id::{GroupId, PeerId},
-    network::Network,
 };
+use mosaik_net::discovery::Entry;
+
+use crate::network::Network;
 
 /// The processes that served a name when its handle was opened.
 #[derive(Clone, Debug)]

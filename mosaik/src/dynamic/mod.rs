@@ -67,7 +67,8 @@ pub use value::{Answer, Input};
 pub use version::Version;
 pub use volatile::{Publisher, Subscriber, VolatileTopic};
 
-pub use crate::{collections::outline::Kind as CollectionKind, schema::JsonText};
+pub use crate::collections::outline::Kind as CollectionKind;
+pub use mosaik_base::schema::JsonText;
 
 #[cfg(feature = "cli")]
 pub(crate) use {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use data_encoding::BASE64URL_NOPAD;
+use mosaik_base::{schema::JsonText, wire};
 
 use super::{
     error::{Error, ErrorKind},
@@ -11,13 +12,9 @@ use super::{
     value::Input,
     version::Version,
 };
-use crate::{
-    collections::{
-        outline::Kind,
-        paging::{PAGE, PageError, Range, Request, Response, Wanted},
-    },
-    schema::JsonText,
-    wire,
+use crate::collections::{
+    outline::Kind,
+    paging::{PAGE, PageError, Range, Request, Response, Wanted},
 };
 
 /// The number of tries of a request whose member turns out to have other types, as during a deployment.

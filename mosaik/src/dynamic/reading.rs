@@ -2,19 +2,17 @@
 
 use std::{sync::Arc, time::Duration};
 
+use mosaik_base::{rt, schema::JsonText};
+
 use super::{
     error::{Error, ErrorKind},
     shape::Shape,
     store::Store,
     value::Input,
 };
-use crate::{
-    collections::{
-        Row, Verb,
-        reading::{Opening, Request, Response},
-    },
-    rt,
-    schema::JsonText,
+use crate::collections::{
+    Row, Verb,
+    reading::{Opening, Request, Response},
 };
 
 /// The pause after a page without changes, or after a failed request.

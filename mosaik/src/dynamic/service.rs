@@ -3,6 +3,11 @@
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
+use mosaik_base::{
+    id::PeerId, schema::Schema, status::text::escaped, wire::trace_context::TraceContext,
+};
+use mosaik_net::declare::{Described, Description, Place};
+use mosaik_services::{DynamicAnswers, DynamicMethod, Metadata};
 use serde_json::{Value, json};
 
 use super::{
@@ -13,15 +18,7 @@ use super::{
     types::Type,
     value::{Answer, Input, Signature},
 };
-use crate::{
-    declare::{Described, Description, Place},
-    id::PeerId,
-    network::Network,
-    schema::Schema,
-    services::{DynamicAnswers, DynamicMethod, Metadata},
-    status::text::escaped,
-    wire::trace_context::TraceContext,
-};
+use crate::network::Network;
 
 /// The most servers that are asked for their methods at once.
 const MAX_ASKED: usize = 4;

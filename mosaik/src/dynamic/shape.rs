@@ -3,6 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mosaik_base::{
+    compact::VecMap,
+    id::PeerId,
+    schema::{Dialect, JsonText, Schema, Style},
+    wire,
+};
 use serde_json::{Value, json};
 
 use super::{
@@ -14,11 +20,7 @@ use crate::{
         Row, Verb,
         outline::{Kind, Outline},
     },
-    compact::VecMap,
     groups::GroupSchema,
-    id::PeerId,
-    schema::{Dialect, JsonText, Schema, Style},
-    wire,
 };
 
 /// A collection, as one member declares it.

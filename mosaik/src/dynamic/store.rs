@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
+use mosaik_base::{compact::VecMap, rt::lock, status::suggest, wire};
 use serde_json::Value;
 
 use super::{
@@ -16,11 +17,7 @@ use crate::{
         outline::{Kind, Outline},
         reading::{READ, Request, Response},
     },
-    compact::VecMap,
     groups::GroupSchema,
-    rt::lock,
-    status::suggest,
-    wire,
 };
 
 /// A client of a store or a single collection, from [`Client::store`].

@@ -1,9 +1,9 @@
 //! The types of other programs, as JSON Schema.
 
+use mosaik_base::schema::{Definitions, Direction, Schema, Selection};
 use serde_json::{Map, Value};
 
 use super::error::Error;
-use crate::schema::{Definitions, Direction, Schema, Selection};
 
 /// The type of a value that a handle takes or returns. [`JsonSchemas`] describes it.
 #[derive(Clone, Debug)]

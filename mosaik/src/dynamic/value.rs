@@ -1,15 +1,15 @@
 //! The JSON that goes in and comes out.
 
 use bytes::Bytes;
+use mosaik_base::{
+    error_text::{ErrorText, error_text},
+    schema::{JsonText, Schema, SchemaError},
+};
+use mosaik_net::declare::{Description, EncodedMessage, Verdict};
+use mosaik_services::Outcome;
 use serde_json::{Value, json};
 
 use super::error::{Error, ErrorKind};
-use crate::{
-    declare::{Description, EncodedMessage, Verdict},
-    error_text::{ErrorText, error_text},
-    schema::{JsonText, Schema, SchemaError},
-    services::Outcome,
-};
 
 /// One JSON value, from a [`Value`] or from text. Only text keeps all digits of a number beyond 64 bits.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,9 +3,10 @@
 use std::{fmt, str::FromStr};
 
 use data_encoding::HEXLOWER;
+use mosaik_base::wire;
 
 use super::error::{Error, ErrorKind};
-use crate::{collections::paging::Mark, wire};
+use crate::collections::paging::Mark;
 
 /// Identifies the write that has stored a value in a map or a cell, from [`Store::versioned`](super::Store::versioned).
 ///

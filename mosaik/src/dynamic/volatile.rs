@@ -4,6 +4,19 @@ use std::{slice, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, stream};
+use mosaik_base::{
+    compact::VecMap,
+    id::{PeerId, TopicId},
+    rt,
+    schema::{JsonText, Schema},
+    wire::MAX_FRAME,
+};
+use mosaik_net::{
+    declare::{Described, Description, EncodedMessage, Place, Verdict},
+    transport::{CloseCode, ConnectError},
+};
+use mosaik_services::Outcome;
+use mosaik_streams::{ConsumedType, Consumer, Event, Judged, Producer, RecvError, When};
 use serde_json::Value;
 
 use super::{
@@ -14,18 +27,7 @@ use super::{
     types::Type,
     value::{Batch, Input, describe_topic},
 };
-use crate::{
-    compact::VecMap,
-    declare::{Described, Description, EncodedMessage, Place, Verdict},
-    id::{PeerId, TopicId},
-    operator::Patience,
-    rt,
-    schema::{JsonText, Schema},
-    services::Outcome,
-    streams::{ConsumedType, Consumer, Event, Judged, Producer, RecvError, When},
-    transport::{CloseCode, ConnectError},
-    wire::MAX_FRAME,
-};
+use crate::operator::Patience;
 
 /// The most consumers that are asked at once, so that a dead consumer costs no time.
 const MAX_ASKED: usize = 3;
@@ -310,15 +312,6 @@ impl Subscriber {
             let format = format.ok_or_else(|| Error::unreadable("a message without a producer"))?;
             format.to_json(datum).map_err(Error::unreadable)
         };
-        Ok(match event {
-            Event::Datum(datum) | Event::Abandoned { datum, .. } => Event::Datum(decode(&datum)?),
-            Event::Lagged { producer, missed } => Event::Lagged { producer, missed },
-            Event::Fenced { producer, dropped } => Event::Fenced { producer, dropped },
-            Event::Joined(peer) => Event::Joined(peer),
-            Event::Left(peer) => Event::Left(peer),
-            Event::Restarted(peer) => Event::Restarted(peer),
-            Event::HistoryEnd(peer) => Event::HistoryEnd(peer),
-            Event::HistoryIncomplete(peer) => Event::HistoryIncomplete(peer),
-        })
+        event.try_map(|datum| decode(&datum))
     }
 }

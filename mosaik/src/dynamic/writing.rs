@@ -5,6 +5,8 @@
 //! and a value into a map sends `Insert(key, value)`.
 
 use bytes::Bytes;
+use mosaik_base::schema::Schema;
+use mosaik_services::Outcome;
 
 use super::{
     error::{Error, ErrorKind},
@@ -13,7 +15,7 @@ use super::{
     value::{Answer, Input},
     version::Version,
 };
-use crate::{collections::outline::Kind, groups::Method, schema::Schema, services::Outcome};
+use crate::{collections::outline::Kind, groups::Method};
 
 impl Store {
     /// Writes one item.

@@ -114,22 +114,8 @@
 
 mod admin;
 mod api;
-mod client;
-mod common;
-#[cfg(any(test, fuzzing))]
-#[path = "../../harnesses/groups.rs"]
-mod fuzz;
-mod leader;
-mod machine;
-mod member;
-mod message;
-mod proto;
-mod raft;
-mod remote;
-mod schema;
-mod snapshot;
-mod storage;
-mod supervisor;
+#[cfg(test)]
+mod tests;
 
 pub use admin::{
     CharterOrderError, CompactError, Compacted, ExportError, ExportRefused, Exporting, GroupReport,
@@ -144,55 +130,60 @@ pub use api::declared::DeclaredGroup;
 #[doc(hidden)]
 pub use api::declared::OrderCheck;
 pub use api::follow::{Emits, Followed, Follower};
-pub use api::group::{Group, Member, Version};
+pub use api::group::{Group, Member};
 pub use api::group_client::GroupClient;
 pub use api::handle::{GroupBuilder, Groups};
 pub use api::lead::{Lead, Leadable};
-pub use common::error::{
+#[doc(hidden)]
+pub use api::lead::{LeadTask, TaskOutcome};
+#[doc(hidden)]
+pub use api::listing::Listing;
+pub use api::turn_task::Supervised;
+pub use mosaik_groups::common::error::{
     CharterError, GroupError, RecoverError, Refusal, TransferError, Unavailable, Unsupported,
 };
-pub use common::event::{Event, Events};
-pub use common::explanation::GroupExplanation;
-pub use common::options::{Durability, Options, Preference};
-pub use common::pending::Pending;
-pub use machine::timers::{Timer, TimerKey};
-pub use machine::{Application, Ctx, StateMachine};
+pub use mosaik_groups::common::event::{Event, Events};
+pub use mosaik_groups::common::explanation::GroupExplanation;
 #[doc(hidden)]
-pub use machine::{
+pub use mosaik_groups::common::options::PerCheck;
+pub use mosaik_groups::common::options::{Durability, Options, Preference};
+pub use mosaik_groups::common::pending::Pending;
+pub use mosaik_groups::common::version::Version;
+pub use mosaik_groups::machine::timers::{Timer, TimerKey};
+pub use mosaik_groups::machine::{Application, Ctx, StateMachine};
+#[doc(hidden)]
+pub use mosaik_groups::machine::{
     AskError, Here, Interface, Previous, Rebase, Reply, Unencodable, Unknown, number,
 };
-pub use proto::cursor::Cursor;
+pub use mosaik_groups::proto::cursor::Cursor;
 #[doc(hidden)]
-pub use proto::timers::AnyKey;
-pub use schema::EarlyValues;
-pub use snapshot::export_file::{Export, ExportFileError, ExportHeader};
-pub use supervisor::control::{TaskControl, TaskStep, Watchdog};
-pub use supervisor::turn_task::Supervised;
+pub use mosaik_groups::proto::timers::AnyKey;
+pub use mosaik_groups::schema::EarlyValues;
+pub use mosaik_groups::snapshot::export_file::{Export, ExportFileError, ExportHeader};
+pub use mosaik_groups::supervisor::control::{TaskControl, TaskStep, Watchdog};
 #[doc(hidden)]
-pub use {
-    api::lead::{LeadTask, TaskOutcome},
-    supervisor::resources::Resources,
-};
-#[doc(hidden)]
-pub use {api::listing::Listing, common::options::PerCheck};
+pub use mosaik_groups::supervisor::resources::Resources;
 
 pub(crate) use api::caller::{append, append_arguments, decode_all};
-pub(crate) use common::keys::check_of_key;
-pub(crate) use common::options::{Names, setters};
-pub(crate) use member::peers::{OperatorSecret, RestoreConfig, RestoreRecord, SecretMismatch};
-pub(crate) use message::peer::MAX_ZONE;
-pub(crate) use supervisor::node::{Config, Placement};
+pub(crate) use api::group::assert_loaded;
+pub(crate) use api::setters::setters;
+pub(crate) use mosaik_groups::common::keys::check_of_key;
+pub(crate) use mosaik_groups::common::options::Names;
+pub(crate) use mosaik_groups::member::peers::{
+    OperatorSecret, RestoreConfig, RestoreRecord, SecretMismatch,
+};
+pub(crate) use mosaik_groups::supervisor::node::{Config, Placement};
 
 pub(crate) use api::group_client::dynamic::{DynamicClient, DynamicFollower};
-pub(crate) use proto::cursor::TermStarts;
-pub(crate) use schema::methods::Method;
-pub(crate) use schema::{Cursor as ConversionCursor, GroupTypes, Role, TRANSACTION};
-pub(crate) use {machine::Program, schema::GroupSchema};
+pub(crate) use mosaik_groups::proto::cursor::TermStarts;
+pub(crate) use mosaik_groups::schema::methods::Method;
+pub(crate) use mosaik_groups::schema::{Cursor as ConversionCursor, GroupTypes, Role, TRANSACTION};
+pub(crate) use mosaik_groups::{machine::Program, schema::GroupSchema};
 
 /// Groups without a node, for tests.
 pub(crate) mod solo {
-    pub(crate) use super::{
-        api::solo::{SoloGroup, SoloGroups},
+    pub(crate) use super::api::solo::{SoloGroup, SoloGroups};
+    pub(crate) use mosaik_groups::{
         machine::solo::{Inputs, LEADER},
         proto::group_time::MAX_TIME,
     };
@@ -200,23 +191,24 @@ pub(crate) mod solo {
 
 /// Recordings of a group's log, for the CLI and for tests.
 pub(crate) mod recording {
-    pub use super::machine::recording::{Compared, Gap, ReplayError, ReplayReport, Unchecked};
-    pub(crate) use super::machine::{StateType, recording::Rerun};
     #[cfg(feature = "cli")]
-    pub(crate) use super::{
-        admin::LogStream,
-        machine::recording::{Assembler, Call, Calls, Frame, Part, Position, Reader, Writer},
+    pub(crate) use super::admin::LogStream;
+    #[cfg(feature = "cli")]
+    pub(crate) use mosaik_groups::machine::recording::{
+        Assembler, Call, Calls, Frame, Part, Position, Reader, Writer,
     };
+    pub use mosaik_groups::machine::recording::{
+        Compared, Gap, ReplayError, ReplayReport, Unchecked,
+    };
+    pub(crate) use mosaik_groups::machine::{StateType, recording::Rerun};
 }
 
 /// The supervision of tasks, which locks share with leads.
 pub(crate) mod turns {
+    pub use super::api::turn::Hold;
     pub(crate) use super::api::{
         outage::{HAND_OVER, Outage, announce_end},
         transfer::to_next_voter,
-    };
-    pub use super::supervisor::turn::Hold;
-    pub(crate) use super::supervisor::{
         turn::{Grant, Turn},
         turn_task::{Body, TurnTask, caught},
     };
@@ -224,10 +216,12 @@ pub(crate) mod turns {
 
 /// The parts of a group on which higher layers are built.
 pub(crate) mod layer {
-    pub use super::machine::layer::Layer;
     pub(crate) use super::{
         admin::{AskError, LastImport, line::Line},
         api::{caller::Caller, layer_task::LayerTask},
+    };
+    pub use mosaik_groups::machine::layer::Layer;
+    pub(crate) use mosaik_groups::{
         common::{
             assignment::{Exit, Gate},
             guard::refuse,
@@ -236,27 +230,27 @@ pub(crate) mod layer {
             right::Right,
         },
         leader::proposer::MAX_ITEM,
-        machine::layer::{
-            Content, Decoded, GLANCE, LayerCommand, LazyCommands, Look, REACHED, Worth,
-        },
         machine::{
             annex::{Annex, TABLE},
+            layer::{Content, Decoded, GLANCE, LayerCommand, LazyCommands, Look, REACHED, Worth},
             levels::Levels,
+            typed, typed_mut,
         },
-        machine::{typed, typed_mut},
-        proto::fencing::epoch_of_id,
-        proto::founding::charter::CharterId,
-        proto::level::Level,
-        proto::membership::Membership,
+        proto::{
+            fencing::epoch_of_id, founding::charter::CharterId, level::Level,
+            membership::Membership,
+        },
         schema::{Placed, Relation, Selector, Setting, SettingId, Settings},
-        supervisor::erasure::{Appraisal, Appraiser, Eraser, Erasure, StoredLog, Unfinished},
-        supervisor::resting::RestingLog,
+        supervisor::{
+            erasure::{Appraisal, Appraiser, Eraser, Erasure, StoredLog, Unfinished},
+            resting::RestingLog,
+        },
     };
 }
 
 /// The facts from which a higher layer renders the status of a node.
 pub(crate) mod facts {
-    pub(crate) use super::{
+    pub(crate) use mosaik_groups::{
         client::local_group::{CloseReason, LocalGroup},
         common::{
             problem::{GroupProblem, NO_ROOM, SnapshotFailure},

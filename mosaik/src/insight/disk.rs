@@ -2,7 +2,7 @@
 
 use std::{fs, io, path::Path};
 
-use crate::{rt, status::Disk};
+use mosaik_base::{rt, status::Disk};
 
 /// Folders below this depth are not counted.
 const MAX_DEPTH: usize = 4;

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use mosaik_base::rt;
+use mosaik_net::transport::Connection;
 use tokio::sync::mpsc;
 
 use super::{disk, exchange, facade::Facade, inventory::Sightings, node::Insight};
-use crate::{rt, transport::Connection};
 
 /// The interval at which the disk is measured and the `metrics` facade is updated.
 const REFRESH: Duration = Duration::from_secs(5);
@@ -23,9 +24,11 @@ pub(crate) fn start(
     mesh.serve(connections, move |connection| {
         exchange::serve(served.clone(), connection)
     });
-    let services = &insight.sources.services;
-    let changes = insight.sources.readiness.changes();
-    services.follow_readiness(insight.readiness_check(), changes);
+    #[cfg(feature = "services")]
+    insight.sources.services.follow_readiness(
+        insight.readiness_check(),
+        insight.sources.readiness.changes(),
+    );
     if is_simulated {
         return;
     }
@@ -65,6 +68,7 @@ pub(crate) fn keep_inventory(insight: &Insight) {
     insight.sources.mesh.tasks.spawn(async move {
         Sightings::keep(&witness.sightings, &witness.sources.mesh.discovery).await;
     });
+    #[cfg(feature = "groups")]
     if insight.sources.data_dir.is_some() {
         insight.sources.groups.find_unjoined();
     }

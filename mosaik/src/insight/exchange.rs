@@ -7,6 +7,20 @@ use futures::{
     future::{BoxFuture, FusedFuture as _},
     stream::FuturesUnordered,
 };
+use mosaik_base::{
+    compact::{Order as _, VecMap},
+    error_text::{ErrorText, error_text},
+    id::TOPIC_PREFIX,
+    rt,
+    status::Status,
+    wire::MAX_FRAME,
+};
+use mosaik_net::{
+    declare::{Described, Description, Draft, Unchecked},
+    discovery::{Entry, Role, WATCHER},
+    mesh::Mesh,
+    transport::{Acceptor, Connection, Halves, Link, LinkError, within},
+};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tracing::debug;
@@ -15,18 +29,6 @@ use super::{
     inventory::Inventory,
     node::Insight,
     survey::{Node, Offers, Silence, Survey},
-};
-use crate::{
-    compact::{Order as _, VecMap},
-    declare::{Described, Description, Draft, Unchecked},
-    discovery::{Entry, Role, WATCHER},
-    error_text::{ErrorText, error_text},
-    id::TOPIC_PREFIX,
-    mesh::Mesh,
-    rt,
-    status::Status,
-    transport::{Acceptor, Connection, Halves, Link, LinkError, within},
-    wire::MAX_FRAME,
 };
 
 /// The largest question, in bytes.
@@ -136,25 +138,36 @@ async fn admitted_draft(
     asker: Option<&Connection>,
 ) -> Result<Draft, ErrorText> {
     let sources = &insight.sources;
-    let (group, draft) = match kind {
-        Described::Group => (name.to_owned(), sources.groups.draft(name)),
-        Described::Service => return sources.services.draft(name, asker).await,
+    #[cfg(feature = "groups")]
+    if let Some((group, draft)) = draft_of_group(&sources.groups, kind, name) {
+        if asker.is_some_and(|asker| !sources.groups.has_admitted(&group, &asker.peer())) {
+            return Err("it has not admitted this node".into());
+        }
+        return Ok(draft.unwrap_or_default());
+    }
+    match kind {
+        Described::Service => sources.services.draft(name, asker).await,
+        Described::Topic | Described::TopicInput => sources.streams.draft(name, asker).await,
+        Described::Group => Ok(Draft::default()),
+    }
+}
+
+/// The name of a group or of a durable topic's group, with its draft. `None` for a service or an in-memory topic.
+#[cfg(feature = "groups")]
+fn draft_of_group(
+    groups: &crate::Groups,
+    kind: Described,
+    name: &str,
+) -> Option<(String, Option<Draft>)> {
+    match kind {
+        Described::Group => Some((name.to_owned(), groups.draft(name))),
+        Described::Service => None,
         Described::Topic | Described::TopicInput => {
             let group = format!("{TOPIC_PREFIX}{name}");
-            let stored = sources
-                .groups
-                .joined_options(&group)
-                .and_then(|options| options.datum.0);
-            match stored {
-                Some(draft) => (group, draft()),
-                None => return sources.streams.draft(name, asker).await,
-            }
+            let draft = groups.joined_options(&group)?.datum.0?;
+            Some((group, draft()))
         }
-    };
-    if asker.is_some_and(|asker| !sources.groups.has_admitted(&group, &asker.peer())) {
-        return Err("it has not admitted this node".into());
     }
-    Ok(draft.unwrap_or_default())
 }
 
 async fn check(draft: Draft, halves: Halves) -> Result<(), LinkError> {
@@ -369,7 +382,7 @@ fn make_names_unique(nodes: &mut [Node]) {
 }
 
 #[cfg(test)]
-crate::fuzz::formats::pin_types! {
+mosaik_base::fuzz::formats::pin_types! {
     "insight/question": Question,
     "insight/answer": Answer,
     "insight/value to check": Unchecked,
@@ -377,7 +390,7 @@ crate::fuzz::formats::pin_types! {
 }
 
 #[cfg(test)]
-crate::fuzz::formats::pin_json! {
+mosaik_base::fuzz::formats::pin_json! {
     "insight/status": Status,
     "insight/inventory": Inventory,
     "insight/description": Description,

@@ -8,22 +8,24 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use super::{
-    groups::{facts::AllGroups, key_ledger::KeyLedger},
-    readiness::Readiness,
-    setup::Doubt,
-};
-use crate::{
+use mosaik_base::{
     compact::VecMap,
-    discovery::{DiscoveryStatus, Entry, RestoreStage},
-    groups::Groups,
     id::{NetworkId, PeerAddr, PeerId},
-    mesh::Mesh,
-    services::Services,
     status::{Link, NamedPeer, Problem, Route},
-    streams::Streams,
+};
+use mosaik_net::{
+    discovery::{DiscoveryStatus, Entry, RestoreStage},
+    mesh::Mesh,
     transport::{Endpoint, Pool},
 };
+use mosaik_streams::Streams;
+
+#[cfg(feature = "groups")]
+use super::groups::{facts::AllGroups, key_ledger::KeyLedger};
+use super::{readiness::Readiness, setup::Doubt};
+#[cfg(feature = "groups")]
+use crate::groups::Groups;
+use crate::layers::Services;
 
 /// The parts of a node that its status describes.
 #[derive(Debug)]
@@ -32,6 +34,7 @@ pub(crate) struct Sources {
     pub(crate) doubts: Vec<Doubt>,
     /// The name that the program has given to the node.
     pub(crate) name: Option<String>,
+    pub(crate) zone: Option<String>,
     /// Whether the node serves probes from its start.
     pub(crate) is_probed: bool,
     pub(crate) data_dir: Option<PathBuf>,
@@ -42,7 +45,9 @@ pub(crate) struct Sources {
     /// The connections that carry statuses.
     pub(crate) mesh: Mesh,
     pub(crate) streams: Streams,
+    #[cfg(feature = "groups")]
     pub(crate) groups: Groups,
+    #[cfg(feature = "groups")]
     pub(crate) keys: Arc<Mutex<KeyLedger>>,
     pub(crate) services: Services,
 }
@@ -53,7 +58,6 @@ pub(super) struct Facts {
     /// The node's own catalog entry.
     pub(super) entry: Entry,
     pub(super) addr: PeerAddr,
-    pub(super) zone: Option<Arc<str>>,
     /// The number of other nodes in the catalog.
     pub(super) peers: usize,
     /// A sentence about each relay that cannot be used.
@@ -66,13 +70,14 @@ pub(super) struct Facts {
     pub(super) is_drained: bool,
     /// Stays set once the drain has finished.
     pub(super) is_draining: bool,
+    #[cfg(feature = "groups")]
     pub(super) groups: AllGroups,
 }
 
 impl Sources {
     pub(super) fn facts(&self) -> Facts {
         let discovery = &self.mesh.discovery;
-        let peer_table = self.groups.peer_table();
+        #[cfg(feature = "groups")]
         let groups = AllGroups::of(&self.groups, &self.keys);
         let addr = self.endpoint.addr().borrow().clone();
         Facts {
@@ -82,13 +87,19 @@ impl Sources {
                 .me()
                 .restore_stage()
                 .is_some_and(RestoreStage::waits),
-            zone: peer_table.spreading().zone(),
             peers: discovery.catalog().len(),
             relay_faults: self.endpoint.relay_faults(),
             discovery: discovery.status(),
             exclusion: discovery.exclusion(),
-            is_drained: peer_table.own_writers().is_drained(),
-            is_draining: peer_table.own_writers().is_out_of_service(),
+            is_drained: cfg_select! {
+                feature = "groups" => self.groups.peer_table().own_writers().is_drained(),
+                _ => false,
+            },
+            is_draining: cfg_select! {
+                feature = "groups" => self.groups.peer_table().own_writers().is_out_of_service(),
+                _ => false,
+            },
+            #[cfg(feature = "groups")]
             groups,
         }
     }
@@ -96,12 +107,9 @@ impl Sources {
     /// The names of the members of all groups, and of the peers in `problems`.
     pub(super) fn names(&self, facts: &Facts, problems: &[Problem]) -> Vec<NamedPeer> {
         let names = self.mesh.discovery.names();
-        let mut peers: BTreeSet<_> = facts
-            .groups
-            .node
-            .members()
-            .map(|member| member.peer)
-            .collect();
+        let mut peers = BTreeSet::new();
+        #[cfg(feature = "groups")]
+        peers.extend(facts.groups.node.members().map(|member| member.peer));
         peers.extend(
             problems
                 .iter()
@@ -112,6 +120,7 @@ impl Sources {
             Some(NamedPeer {
                 peer,
                 name: names.get(peer)?.into(),
+                non_exhaustive: (),
             })
         };
         peers.into_iter().filter_map(named).collect()
@@ -129,6 +138,7 @@ impl Sources {
                     (false, false) => Route::Direct,
                 },
                 rtt_micros: connection.rtt().map(|rtt| rtt.as_micros() as u64),
+                non_exhaustive: (),
             });
         }
         links.into_values().collect()

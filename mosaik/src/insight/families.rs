@@ -1,6 +1,6 @@
 //! The labelled metrics of a status. The Prometheus text and the `metrics` facade both publish them.
 
-use crate::{
+use mosaik_base::{
     compact::{VecMap, VecSet},
     status::{
         Alert, Calls, Channel, Group, KeyedNames, Kind, Latency, OutboxFlow, Role, Route, Severity,

@@ -18,6 +18,7 @@ use hyper::{
     service::service_fn,
 };
 use hyper_util::rt::TokioIo;
+use mosaik_base::{compact::VecMap, rt, status::text::escaped_lines};
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::Mutex,
@@ -25,7 +26,6 @@ use tokio::{
 use tracing::{debug, warn};
 
 use super::node::Insight;
-use crate::{compact::VecMap, rt, status::text::escaped_lines};
 
 /// The number of open connections. A further connection replaces the oldest, so idle clients cannot lock a probe out.
 const MAX_CONNECTIONS: usize = 64;

@@ -2,16 +2,20 @@
 
 use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
-use serde::{Deserialize, Serialize};
-
-use super::{facts::Sources, groups::facts::AllGroups};
-use crate::{
-    discovery::{Catalog, Discovery, check_name},
+use mosaik_base::{
     id::{GroupId, GroupKind, PeerId, keyed},
     rt::{self, Instant, lock},
     status::KeyedNames,
 };
+use mosaik_net::discovery::{Catalog, Discovery, check_name};
+use serde::{Deserialize, Serialize};
 
+use super::facts::Sources;
+#[cfg(feature = "groups")]
+use super::groups::facts::AllGroups;
+
+/// The folder of a data directory that holds the logs and snapshots of groups.
+pub(crate) const GROUPS_FOLDER: &str = "groups";
 /// The shortest interval between two readings of the catalog.
 const PACE: Duration = Duration::from_secs(1);
 /// A node that shuts down withdraws its groups first. If it still runs after this time, it has left them.
@@ -20,7 +24,7 @@ const SHUTDOWN: Duration = Duration::from_secs(60);
 const MAX_SIGHTINGS: usize = 16_384;
 
 /// One node's evidence of groups.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Inventory {
     /// The groups for which the program has a handle, such as a client that waits. A directory stands for its keys.
     pub(crate) used: Vec<String>,
@@ -41,6 +45,7 @@ pub(crate) struct Inventory {
     pub(crate) has_unread_logs: bool,
 }
 
+#[cfg(feature = "groups")]
 impl Inventory {
     /// Whether the program has a handle for the group. A directory stands for its keys.
     pub(super) fn has_handle(sources: &Sources, group: &str) -> bool {
@@ -78,8 +83,6 @@ impl Inventory {
         let plain = held.values().filter(|group| group.is_key == Some(false));
         let mut sightings = lock(sightings);
         sightings.read(&groups.peer_table().catalog());
-        let is_full = sightings.0.len() >= MAX_SIGHTINGS;
-        let full = is_full.then(|| format!("it remembers only {MAX_SIGHTINGS} groups"));
         Self {
             used,
             plain: plain.map(|group| group.name.clone()).collect(),
@@ -88,7 +91,27 @@ impl Inventory {
             vanished: sightings.vanished(),
             vanished_from_hosts: sightings.stopped(true),
             has_unread_logs: stored.gap.is_some(),
-            gap: stored.gap.or(full),
+            gap: stored.gap.or(sightings.gap()),
+        }
+    }
+}
+
+#[cfg(not(feature = "groups"))]
+impl Inventory {
+    /// A binary without groups cannot read the logs that another binary has left in the data directory.
+    pub(super) async fn take(sources: &Sources, sightings: &Mutex<Sightings>) -> Self {
+        let logs = sources.data_dir.as_ref().map(|dir| dir.join(GROUPS_FOLDER));
+        let has_logs = move || logs.is_some_and(|logs| !matches!(rt::fs::exists(&logs), Ok(false)));
+        let has_unread_logs = rt::blocking(has_logs).await;
+        let gap = "its data directory has groups, and its binary lacks the feature `groups`";
+        let mut sightings = lock(sightings);
+        sightings.read(&sources.mesh.discovery.catalog());
+        Self {
+            vanished: sightings.vanished(),
+            vanished_from_hosts: sightings.stopped(true),
+            gap: has_unread_logs.then(|| gap.into()).or(sightings.gap()),
+            has_unread_logs,
+            ..Self::default()
         }
     }
 }
@@ -173,6 +196,12 @@ impl Sightings {
         self.0
             .retain(|_, sighting| leaving(sighting).is_none_or(|since| now - since < SHUTDOWN));
         self.0.values().all(|sighting| leaving(sighting).is_none())
+    }
+
+    /// Why groups may be missing here.
+    fn gap(&self) -> Option<String> {
+        let is_full = self.0.len() >= MAX_SIGHTINGS;
+        is_full.then(|| format!("it remembers only {MAX_SIGHTINGS} groups"))
     }
 
     pub(super) fn has(&self, group: &str) -> bool {

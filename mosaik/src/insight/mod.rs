@@ -16,6 +16,7 @@
 //! # }
 //! ```
 
+#[cfg(feature = "groups")]
 mod deletion;
 mod disk;
 mod driver;
@@ -23,6 +24,7 @@ mod exchange;
 mod facade;
 mod facts;
 mod families;
+#[cfg(feature = "groups")]
 mod groups;
 #[cfg(feature = "http")]
 pub(crate) mod http;
@@ -40,20 +42,24 @@ mod survey;
 mod tests;
 mod topics;
 
-pub use crate::status::{
-    Alert, Calls, Channel, Client, Code, CommandPanic, Consumer, Disk, Group, Health, KeyCounts,
-    Kind, Latency, Link, Missing, NamedPeer, Obstacle, OutboxFlow, OutboxStatus, Problem, Producer,
-    Recent, Role, Route, Server, Severity, Share, Status, Subject, TopicFiles, TopicReader,
-    TopicStatus, Voter,
-};
+#[cfg(feature = "groups")]
 pub use deletion::proto::{DeleteError, Deletion};
+#[cfg(feature = "groups")]
 pub(crate) use deletion::{deleter::Deleter, operator::DeletionPlan};
 #[cfg(all(feature = "cli", feature = "sim"))]
 pub(crate) use driver::keep_inventory;
 pub(crate) use driver::start;
 pub(crate) use exchange::{description_of, rejection_at, survey};
 pub(crate) use facts::Sources;
+#[cfg(feature = "groups")]
 pub(crate) use groups::{facts::KeyHost, placement::KeyPlacement};
+pub(crate) use inventory::GROUPS_FOLDER;
+pub use mosaik_base::status::{
+    Alert, Calls, Channel, Client, Code, CommandPanic, Consumer, Disk, Group, Health, KeyCounts,
+    Kind, Latency, Link, Missing, NamedPeer, Obstacle, OutboxFlow, OutboxStatus, Problem, Producer,
+    Recent, Role, Route, Server, Severity, Share, Status, Subject, TopicFiles, TopicReader,
+    TopicStatus, Voter,
+};
 pub(crate) use node::{Insight, default_name};
 pub use readiness::Readiness;
 pub(crate) use setup::Doubt;

@@ -1,11 +1,13 @@
 //! Finds the problems of topics, services and disks in a status.
 
-use crate::id::Sentence;
-use crate::status::{
-    Alert, Channel, Code, Consumer, Disk, Kind, Missing, Obstacle, Problem, Producer, Share,
-    Status, Subject,
+use mosaik_base::{
+    id::Sentence,
+    status::{
+        Alert, Channel, Code, Consumer, Disk, Kind, Missing, Obstacle, Problem, Producer, Share,
+        Status, Subject,
+    },
 };
-use crate::streams::Undecodable;
+use mosaik_streams::Undecodable;
 
 /// A disk is nearly full if less than this part of it is free, in per cent, and also less than `AMPLE_BYTES`.
 const LOW_PERCENT: u64 = 10;
@@ -180,7 +182,7 @@ fn remedy(missing: &Missing) -> &'static str {
         Obstacle::Type => Obstacle::TYPE_REMEDY,
         Obstacle::Ticket => "give the node the ticket or tag that it lacks",
         Obstacle::Route => "if this lasts, check the other node and the network",
-        Obstacle::Other => "`mosaik explain NODE` has the details",
+        _ => "`mosaik explain NODE` has the details",
     }
 }
 

@@ -1,12 +1,12 @@
 //! Writes the labelled metrics in the text format of Prometheus.
 
+use mosaik_base::status::Latency;
 use prometheus::{
     TextEncoder,
     proto::{Bucket, Counter, Gauge, Histogram, LabelPair, Metric, MetricFamily, MetricType},
 };
 
 use super::families::{Family, Labels, Value, cumulative, seconds};
-use crate::status::Latency;
 
 pub(super) fn text(families: Vec<Family>) -> String {
     let families: Vec<_> = families.into_iter().map(family).collect();

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use crate::{
+use mosaik_base::{
     rt::{lock, watch},
     status::{Code, Kind, Problem, Subject},
 };

@@ -2,8 +2,9 @@
 
 #![cfg(any(test, fuzzing))]
 
+use mosaik_base::id::PeerId;
+
 use super::{Channel, Group, Health, Node, Offers, Producer, Role, Status, Voter};
-use crate::id::PeerId;
 
 pub(crate) fn peer(number: u8) -> PeerId {
     PeerId::from_bytes([number; 32])
@@ -23,6 +24,7 @@ pub(crate) fn node(number: u8, edit: impl FnOnce(&mut Status)) -> Node {
         health: Health {
             is_ready: true,
             problems: Vec::new(),
+            non_exhaustive: (),
         },
         peers: 0,
         producers: Vec::new(),
@@ -35,6 +37,7 @@ pub(crate) fn node(number: u8, edit: impl FnOnce(&mut Status)) -> Node {
         disk: None,
         names: Vec::new(),
         panics: Vec::new(),
+        non_exhaustive: (),
     };
     edit(&mut status);
     Node {
@@ -69,6 +72,7 @@ pub(crate) fn producer(topic: &str, datums: u64, lag: u64) -> Producer {
         lag,
         holds_back: false,
         behind_ms: 0,
+        non_exhaustive: (),
     };
     Producer {
         topic: topic.into(),
@@ -84,6 +88,7 @@ pub(crate) fn bank(me: u8) -> Group {
         peer: peer(number),
         missing: None,
         behind: (me == 1).then_some(0),
+        non_exhaustive: (),
     };
     Group {
         name: "bank".into(),

@@ -2,11 +2,8 @@
 
 use std::fmt;
 
-use crate::{
-    declare,
-    discovery::Discovery,
-    status::{Code, Kind, Problem, Subject},
-};
+use mosaik_base::status::{Code, Kind, Problem, Subject};
+use mosaik_net::{declare, discovery::Discovery};
 
 /// A setting that probably does not have the intended meaning. The texts never hold its value.
 #[derive(Clone, Debug)]

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::survey::{Node, Survey};
-use crate::{
+use mosaik_base::{
     compact::VecMap,
     id::{PeerId, keyed},
     status::{Code, Group, Kind, Recent, Role, Server, Severity, Status, Voter, line_name},
 };
+
+use super::survey::{Node, Survey};
 
 /// A voter that lacks more committed entries than this does not count. Under load, some entries are always in flight.
 const MAX_LAG: u64 = 256;

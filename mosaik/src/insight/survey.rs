@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
-
-use crate::{
+use mosaik_base::{
     compact::{VecMap, VecSet},
     id::{GroupKind, Labeller, PeerId, PeerNames},
     status::{
@@ -12,6 +10,7 @@ use crate::{
         peer_text,
     },
 };
+use serde::Serialize;
 
 /// The statuses of all live nodes, returned by [`Network::survey`](crate::Network::survey).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]

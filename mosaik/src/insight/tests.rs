@@ -1,12 +1,13 @@
 //! Conclusions from statuses: problems, metrics, and whether a node may stop.
 
+use mosaik_base::id::Sentence;
+
 use super::{
     Disk, Kind, Silence, Status, Subject, Survey,
     families::{self, MAX_NAMES, Names, Value},
     problems,
     samples::{bank, node, peer, producer},
 };
-use crate::id::Sentence;
 
 fn status(edit: impl FnOnce(&mut Status)) -> Status {
     node(1, edit).status.unwrap()
@@ -44,7 +45,7 @@ fn shared_problem_appears_once_with_names() {
     let cause = Sentence::about("voter ", peer(3), " is missing");
     for node in &mut survey.nodes[..2] {
         let problem = Subject::new(Kind::Group, "bank").risk(
-            crate::status::Code::VoterMissing,
+            mosaik_base::status::Code::VoterMissing,
             cause.clone(),
             "wait",
         );
@@ -61,7 +62,7 @@ fn shared_problem_appears_once_with_names() {
 #[test]
 fn only_the_ids_at_the_offsets_get_names() {
     let cause = Sentence::about("0303030303 fails on ", peer(3), "");
-    let problem = Subject::default().risk(crate::status::Code::CallsFail, cause, "");
+    let problem = Subject::default().risk(mosaik_base::status::Code::CallsFail, cause, "");
     let mut bare = problem.clone();
     bare.id_offsets.0.clear();
     assert!(bare == problem && bare.cmp(&problem).is_eq());

@@ -1,9 +1,7 @@
 //! Finds the problems of durable topics. The leader reports on the state, and each member on its own files.
 
-use super::problems;
-use crate::{
+use mosaik_base::{
     compact::Order as _,
-    discovery::Entry,
     id::Sentence,
     status::{
         Alert, Attendance, Code, Consumer, Kind, Obstacle, Problem, QueueAbsence, Role, Share,
@@ -11,6 +9,9 @@ use crate::{
         suggestion::Suggestion,
     },
 };
+use mosaik_net::discovery::Entry;
+
+use super::problems;
 
 pub(super) fn judge(status: &mut Status, entries: &[Entry]) -> Vec<Problem> {
     let mut found = Vec::new();

@@ -7,6 +7,12 @@ use std::{
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
+use mosaik_base::{
+    compact::{VecMap, VecSet},
+    id::{GroupId, PeerId, keyed},
+    rt::{self, Backoff, Instant, lock},
+    status, wire,
+};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::sync::Semaphore;
 
@@ -22,13 +28,9 @@ use super::{
     },
 };
 use crate::{
-    compact::{VecMap, VecSet},
     groups::{GroupBuilder, GroupClient, GroupError, layer::CharterId, number},
-    id::{GroupId, PeerId, keyed},
     operator::Reach,
     outbox::{HostRequest, Undelivered},
-    rt::{self, Backoff, Instant, lock},
-    status, wire,
 };
 
 /// A host that is silent for this time counts as away.

@@ -6,6 +6,11 @@
 use std::sync::{Mutex, OnceLock};
 
 use futures::{FutureExt as _, future::BoxFuture};
+use mosaik_base::{
+    id::PeerId,
+    rt::{self, lock},
+    status::suggest,
+};
 use tracing::warn;
 
 use super::{
@@ -17,12 +22,7 @@ use super::{
         notes::Deletion,
     },
 };
-use crate::{
-    id::PeerId,
-    outbox::Undelivered,
-    rt::{self, lock},
-    status::suggest,
-};
+use crate::outbox::Undelivered;
 
 /// The choices of [`Keyed::delete_with`](super::Keyed::delete_with). By default, a deletion waits for empty outboxes, and leaves exports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,14 +1,15 @@
 //! The errors of operations on keys.
 
+use mosaik_base::{
+    id::keyed::{MAX_HOSTED, MAX_KEYS},
+    status::{Outcome, WriteError},
+};
+
 use super::proto::{
     directory::{Denial, MAX_TOMBSTONES},
     placement::Shortage,
 };
-use crate::{
-    groups::{GroupError, Refusal},
-    id::keyed::{MAX_HOSTED, MAX_KEYS},
-    status::{Outcome, WriteError},
-};
+use crate::groups::{GroupError, Refusal};
 
 /// Why an operation on the keys of a keyed group has failed. Each operation is safe to repeat.
 #[derive(Debug, thiserror::Error)]

@@ -9,6 +9,15 @@ use std::{
 };
 
 use futures::future::BoxFuture;
+use mosaik_base::{
+    compact::{Order, VecMap},
+    error_text::ErrorText,
+    id::{
+        PeerId,
+        keyed::{self, MAX_KEYS},
+    },
+    rt::{self, Backoff, Instant, lock, watch},
+};
 
 use super::{
     access::Access,
@@ -19,19 +28,12 @@ use super::{
     proto::directory::Directory,
 };
 use crate::{
-    compact::{Order, VecMap},
-    error_text::ErrorText,
     groups::{
         Application, GroupBuilder, GroupClient, Refusal,
         layer::{Caller, Locator, Selector},
     },
-    id::{
-        PeerId,
-        keyed::{self, MAX_KEYS},
-    },
     key::{KeyedGroup, is_key, key_text, parse_key},
     operator::Reach,
-    rt::{self, Backoff, Instant, lock, watch},
 };
 
 /// The longest name of a keyed group, in bytes. With a key, it must fit the name of a group.

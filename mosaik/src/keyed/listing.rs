@@ -1,11 +1,12 @@
 //! Describes a keyed group for a file of schemas.
 
-use super::proto::directory::Directory;
-use crate::{
+use mosaik_base::{
     error_text::ErrorText,
-    groups::{Durability, Listing, Options},
     id::keyed::{directory_name, group_name},
 };
+
+use super::proto::directory::Directory;
+use crate::groups::{Durability, Listing, Options};
 
 /// Stands for all keys. No key has this text.
 const ANY_KEY: &str = "*";

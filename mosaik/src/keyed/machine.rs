@@ -1,5 +1,7 @@
 //! Runs the directory as a group.
 
+use mosaik_base::schema::Schema;
+use mosaik_net::declare::SchemaSource;
 use rand::Rng;
 use serde::{Deserialize, Serialize};
 
@@ -7,13 +9,8 @@ use super::proto::{
     directory::{Change, Denial, Directory, Entry, Outcome, Step},
     notes::set_balancing,
 };
-use crate::{
-    declare::SchemaSource,
-    groups::{
-        Application, AskError, Ctx, Here, Interface, Reply, Unencodable, Unknown, layer::Right,
-        number,
-    },
-    schema::Schema,
+use crate::groups::{
+    Application, AskError, Ctx, Here, Interface, Reply, Unencodable, Unknown, layer::Right, number,
 };
 
 pub(super) const CHANGE: &str = "change";

@@ -5,6 +5,10 @@ use std::time::Duration;
 use std::{fmt, sync::Arc};
 
 use futures::{FutureExt, future::BoxFuture};
+use mosaik_base::{
+    id::{PeerId, keyed},
+    status::suggest,
+};
 
 use super::{
     access::{Access, wait_if},
@@ -17,9 +21,7 @@ use super::{
 };
 use crate::{
     groups::{Groups, Options},
-    id::{PeerId, keyed},
     key::check_key,
-    status::suggest,
 };
 
 /// Lists and changes the keys of a keyed group, as `mosaik keyed` does. Keys are given as text.

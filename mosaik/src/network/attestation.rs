@@ -2,18 +2,18 @@
 
 use std::time::{Duration, SystemTime};
 
+use mosaik_base::{
+    id::{NetworkId, PeerId},
+    rt::{self, Backoff},
+};
+use mosaik_net::tickets::{
+    AccessTicket,
+    tdx::{Attester, TdxError},
+    until,
+};
 use tracing::warn;
 
-use crate::{
-    id::{NetworkId, PeerId},
-    insight::Insight,
-    rt::{self, Backoff},
-    tickets::{
-        AccessTicket,
-        tdx::{Attester, TdxError},
-        until,
-    },
-};
+use crate::insight::Insight;
 
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 /// The longest pause after a failure. Also the longest sleep, because the wall clock may be adjusted.

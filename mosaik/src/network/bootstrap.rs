@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, str::FromStr};
 
-use crate::id::{ParseAddrError, PeerAddr, PeerId, Ticket, unquoted};
+use mosaik_base::id::{ParseAddrError, PeerAddr, PeerId, Ticket, unquoted};
 
 /// A bootstrap peer: an id, an address, a ticket, or any of these as a string. A string may also be
 /// a host name and port, such as `node-0.mosaik:4000`.

@@ -10,6 +10,26 @@ use std::{
 };
 
 use futures::future::BoxFuture;
+use mosaik_base::{
+    id::{NetworkId, ParseAddrError, PeerAddr, SecretKey, SecretText},
+    rt::{self, Tasks},
+    status::MAX_ZONE,
+};
+#[cfg(feature = "tdx")]
+use mosaik_net::tickets::tdx::{Attester, TdxError};
+#[cfg(any(test, feature = "sim"))]
+use mosaik_net::transport::memory::Fabric;
+use mosaik_net::{
+    declare::{self, ConflictError},
+    discovery::{self, Discovery, EntryError},
+    mesh::Mesh,
+    tickets::AccessTicket,
+    transport::{
+        Alpn, BindError, CarrierConfig, Config, Endpoint, Identity, Pool, Reach, parse_authorities,
+        parse_relay, tcp::TcpCarrier,
+    },
+};
+use mosaik_streams::Streams;
 use tracing::{info, info_span, warn};
 
 #[cfg(feature = "tdx")]
@@ -26,25 +46,11 @@ use super::{
     values::{is_placeholder, plain},
     variables::data_dir_origin,
 };
-#[cfg(feature = "tdx")]
-use crate::tickets::tdx::{Attester, TdxError};
-#[cfg(any(test, feature = "sim"))]
-use crate::transport::memory::Fabric;
+#[cfg(feature = "groups")]
+use crate::groups;
 use crate::{
-    declare::{self, ConflictError},
-    discovery::{self, Discovery, EntryError},
-    groups::{self, Groups, MAX_ZONE},
-    id::{NetworkId, ParseAddrError, PeerAddr, SecretKey, SecretText},
     insight::{self, Insight, Readiness, Sources},
-    mesh::Mesh,
-    rt::{self, Tasks},
-    services::Services,
-    streams::Streams,
-    tickets::AccessTicket,
-    transport::{
-        Alpn, BindError, CarrierConfig, Config, Endpoint, Identity, Pool, Reach, parse_authorities,
-        parse_relay, tcp::TcpCarrier,
-    },
+    layers::{Groups, Services},
 };
 
 /// The longest name of a node, in bytes.
@@ -79,6 +85,7 @@ pub struct Builder {
     /// Whether the node belongs to a command of the shell.
     pub(crate) is_command: bool,
     conditions: Vec<String>,
+    #[cfg(feature = "groups")]
     resources: groups::Resources,
     task_grace: Duration,
     event_memory: usize,
@@ -95,7 +102,7 @@ pub struct Builder {
     attester: Option<Attester>,
     pub(super) shared_secret: Option<SecretText>,
     pub(super) also_accepted: Vec<SecretText>,
-    pub(super) operator_secret: Option<groups::OperatorSecret>,
+    pub(super) operator_secret: Option<SecretText>,
     pub(super) offline: bool,
     pub(super) bind: Vec<SocketAddr>,
     tcp: bool,
@@ -139,6 +146,7 @@ impl Builder {
             conditions: Vec::new(),
             http: None,
             key: None,
+            #[cfg(feature = "groups")]
             resources: groups::Resources::default(),
             task_grace: Duration::from_secs(25),
             event_memory: 256 << 20,
@@ -375,6 +383,7 @@ impl Builder {
     ///
     /// If a group that this node is declared to `join` lacks a resource, [`build`](Self::build) fails. A member that
     /// the program joins later is refused instead.
+    #[cfg(feature = "groups")]
     pub fn resource<T: Send + Sync + 'static>(mut self, value: T) -> Self {
         self.resources.insert(value);
         self
@@ -482,7 +491,7 @@ impl Builder {
     /// Give the same long random text to all members and to the operators, and not to clients. An empty secret makes
     /// [`build`](Self::build) fail.
     pub fn operator_secret(mut self, secret: impl Into<String>) -> Self {
-        self.operator_secret = Some(groups::OperatorSecret(secret.into().into()));
+        self.operator_secret = Some(SecretText(secret.into()));
         self
     }
 
@@ -736,6 +745,7 @@ impl Builder {
             env::apply(&mut self, &Vec::from_iter(std::env::vars_os()))?;
         }
         declare::check_declarations()?;
+        #[cfg(feature = "groups")]
         super::joining::check_order()?;
         let signals = self
             .wants_signals(std::process::id())
@@ -800,8 +810,13 @@ impl Builder {
         if let Some(signals) = signals {
             signals.hand_to(&network).await;
         }
-        insight::Deleter::start(network.insight()).await;
-        network.with_members(&tags).await
+        cfg_select! {
+            feature = "groups" => {
+                insight::Deleter::start(network.insight()).await;
+                network.with_members(&tags).await
+            }
+            _ => Ok(network),
+        }
     }
 
     pub(super) fn is_attested(&self) -> bool {
@@ -876,10 +891,8 @@ impl Builder {
     ) -> Result<NodeParts, BuildError> {
         let pool = |alpn| Pool::new(endpoint.clone(), alpn, tasks.clone());
         let (discovery_pool, discovery_connections) = pool(Alpn::Discovery);
-        let (streams_pool, streams_connections) = pool(Alpn::Streams);
-        let (groups_pool, groups_connections) = pool(Alpn::Groups);
-        let (services_pool, services_connections) = pool(Alpn::Services);
         let (status_pool, status_connections) = pool(Alpn::Status);
+        #[cfg(feature = "groups")]
         let groups_config = self.groups_config(&bootstrap, data_dir.as_ref(), simulated);
         let discovery = Discovery::start(
             self.discovery_config(bootstrap, data_dir.as_ref(), simulated),
@@ -888,31 +901,56 @@ impl Builder {
             tasks.clone(),
         )?;
         let status_mesh = Mesh::new(status_pool.clone(), discovery.clone(), tasks.clone());
-        let mesh = |pool: &Pool| status_mesh.with_pool(pool);
         let tcp = TcpCarrier::new(&endpoint, self.tcp.then_some(self.tcp_port));
-        let services = Services::start(mesh(&services_pool), services_connections, tcp.clone());
-        let streams = Streams::start(mesh(&streams_pool), streams_connections, tcp.clone());
-        let placement = insight::KeyPlacement::new(status_mesh.clone());
-        let keys = placement.ledger.clone();
-        let groups = Groups::start(
-            groups_config,
-            mesh(&groups_pool),
-            groups_connections,
-            tcp,
-            placement,
-        );
-        if self.spread || self.zone.is_some() {
-            groups.peer_table().spreading().enable(self.zone.as_deref());
-        }
+
+        // Without a pool, the node refuses the connections of a subsystem whose feature is off.
+        let mut pools = vec![discovery_pool];
+        let mut open = |alpn| {
+            let (pool, connections) = pool(alpn);
+            let mesh = status_mesh.with_pool(&pool);
+            pools.push(pool);
+            (mesh, connections)
+        };
+        let (streams_mesh, streams_connections) = open(Alpn::Streams);
+        #[cfg(feature = "groups")]
+        let (groups_mesh, groups_connections) = open(Alpn::Groups);
+        let services = cfg_select! {
+            feature = "services" => {{
+                let (mesh, connections) = open(Alpn::Services);
+                Services::start(mesh, connections, tcp.clone())
+            }}
+            _ => Services,
+        };
+        let streams = Streams::start(streams_mesh, streams_connections, tcp.clone());
+        #[cfg(feature = "groups")]
+        let (groups, keys) = {
+            let placement = insight::KeyPlacement::new(status_mesh.clone());
+            let keys = placement.ledger.clone();
+            let groups = Groups::start(
+                groups_config,
+                groups_mesh,
+                groups_connections,
+                tcp,
+                placement,
+            );
+            if self.spread || self.zone.is_some() {
+                groups.peer_table().spreading().enable(self.zone.as_deref());
+            }
+            (groups, keys)
+        };
+        #[cfg(not(feature = "groups"))]
+        let groups = Groups {
+            task_grace: self.task_grace,
+        };
         let readiness = Readiness::new(status_mesh.loading.ignored.clone());
         self.conditions
             .iter()
             .for_each(|condition| readiness.set(condition, false));
-        let mut pools = vec![discovery_pool, streams_pool, groups_pool, services_pool];
         let insight = Insight::new(Sources {
             network: self.network,
             doubts: self.doubts,
             name: self.name,
+            zone: self.zone,
             is_probed: self.http.is_some(),
             data_dir: data_dir.as_ref().map(|dir| dir.path().to_path_buf()),
             readiness,
@@ -920,7 +958,9 @@ impl Builder {
             pools: pools.clone(),
             mesh: status_mesh,
             streams: streams.clone(),
+            #[cfg(feature = "groups")]
             groups: groups.clone(),
+            #[cfg(feature = "groups")]
             keys,
             services: services.clone(),
         });
@@ -941,6 +981,7 @@ impl Builder {
         })
     }
 
+    #[cfg(feature = "groups")]
     fn groups_config(
         &self,
         bootstrap: &[PeerAddr],
@@ -962,7 +1003,10 @@ impl Builder {
                 founded_by: self.founded_by.as_deref().map(Into::into),
             },
             heal: self.heal_damaged_logs,
-            operator_secret: self.operator_secret.clone(),
+            operator_secret: self
+                .operator_secret
+                .as_deref()
+                .map(|secret| groups::OperatorSecret(secret.into())),
             restore: groups::RestoreConfig {
                 is_awaited: self.awaits_restore,
                 record: data_dir.map(|dir| dir.restore.clone()).unwrap_or_default(),

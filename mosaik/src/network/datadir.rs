@@ -11,23 +11,26 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use super::{BuildError, keyfile, sockets};
-use crate::{
-    groups::RestoreRecord,
+use mosaik_base::{
     id::{NetworkId, SecretKey},
     rt::{self, fs},
 };
+
+use super::{BuildError, keyfile, sockets};
+#[cfg(feature = "groups")]
+use crate::groups::RestoreRecord;
+use crate::insight::GROUPS_FOLDER;
 
 /// The file that is locked while the directory is in use.
 const LOCK: &str = "lock";
 /// The file that identifies the directory's network.
 const NETWORK: &str = "network";
-const GROUPS: &str = "groups";
 
 /// A locked data directory. Dropping the last clone releases the lock.
 #[derive(Clone, Debug)]
 pub(super) struct DataDir {
     path: PathBuf,
+    #[cfg(feature = "groups")]
     pub(super) restore: RestoreRecord,
     lock: Arc<Mutex<Option<Lock>>>,
 }
@@ -59,9 +62,11 @@ impl DataDir {
         let lock = lock(&path)?;
         claim_for_network(&path, network)?;
         let lock = Arc::new(Mutex::new(lock));
+        #[cfg(feature = "groups")]
         let restore = RestoreRecord::read(&path).map_err(|error| unusable(&path, &error))?;
         Ok(Self {
             path,
+            #[cfg(feature = "groups")]
             restore,
             lock,
         })
@@ -93,7 +98,7 @@ impl DataDir {
 
     /// The directory for group logs and snapshots.
     pub(super) fn groups(&self) -> PathBuf {
-        self.path.join(GROUPS)
+        self.path.join(GROUPS_FOLDER)
     }
 
     /// Releases the lock, even if clones still exist.
@@ -105,7 +110,7 @@ impl DataDir {
 
 /// Whether the directory holds the key or the data of a node.
 pub(super) fn is_used(dir: &Path) -> io::Result<bool> {
-    for name in [NETWORK, keyfile::FILE, GROUPS] {
+    for name in [NETWORK, keyfile::FILE, GROUPS_FOLDER] {
         match fs::exists(&dir.join(name)) {
             Ok(false) => {}
             Err(error) if error.kind() == io::ErrorKind::NotADirectory => {}

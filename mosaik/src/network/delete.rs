@@ -1,12 +1,10 @@
 //! Deletes the data of a declaration that the program has dropped.
 
 use futures::future::BoxFuture;
+use mosaik_base::id::PeerId;
 
 use super::handle::Network;
-use crate::{
-    id::PeerId,
-    insight::{DeleteError, Deletion, DeletionPlan},
-};
+use crate::insight::{DeleteError, Deletion, DeletionPlan};
 
 impl Network {
     /// Erases a group, store, durable topic or keyed group on all nodes, as `mosaik delete` does. **Its state and its own

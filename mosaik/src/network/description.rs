@@ -3,17 +3,19 @@
 use std::time::Duration;
 
 use futures::{FutureExt as _, StreamExt as _, stream};
+use mosaik_base::{
+    error_text::{ErrorText, error_text},
+    id::{GroupId, PeerId, TOPIC_PREFIX, TopicId},
+    rt,
+};
+use mosaik_net::{
+    declare::{Described, Description, Unchecked},
+    discovery::Entry,
+};
 use tracing::{debug, warn};
 
 use super::handle::Network;
-use crate::{
-    declare::{Described, Description, Unchecked},
-    discovery::Entry,
-    error_text::{ErrorText, error_text},
-    id::{GroupId, PeerId, TOPIC_PREFIX, TopicId},
-    insight::{self, Silence},
-    rt,
-};
+use crate::insight::{self, Silence};
 
 /// The most nodes that are asked at once.
 const MAX_ASKED: usize = 3;

@@ -8,6 +8,14 @@ use std::{
     net::SocketAddr,
 };
 
+use mosaik_base::{
+    error_text::{ErrorText, error_text},
+    id::SecretText,
+    rt,
+    status::MAX_ZONE,
+};
+use mosaik_net::transport::parse_relay;
+
 use super::{
     builder::{BuildError, Builder, MAX_NAME, Variables},
     datadir,
@@ -17,14 +25,7 @@ use super::{
         OPERATOR, OPERATOR_FILE, PUBLIC, RELAYS, SECRET, SECRET_FILE, TICKET, TICKET_FILE,
     },
 };
-use crate::{
-    error_text::{ErrorText, error_text},
-    groups::{MAX_ZONE, OperatorSecret},
-    id::SecretText,
-    insight::Doubt,
-    rt,
-    transport::parse_relay,
-};
+use crate::insight::Doubt;
 
 /// Sets an option from a variable's text. An error never quotes the text, which may be a misplaced secret.
 type Setter = fn(&mut Builder, &str) -> Result<(), ErrorText>;
@@ -265,7 +266,7 @@ fn has_same_protection(one: &Builder, other: &Builder) -> bool {
 fn refusal_of_host(variable: &'static str) -> BuildError {
     #[cfg(feature = "tdx")]
     if [KEY, KEY_FILE].contains(&variable) {
-        return crate::tickets::tdx::TdxError::KeyFromVariable.into();
+        return mosaik_net::tickets::tdx::TdxError::KeyFromVariable.into();
     }
     let reason = "an attested node takes only addresses and labels from its host; unset the variable, and give the value in the program";
     BuildError::Variable {
@@ -309,7 +310,7 @@ fn set_also_accepted(builder: &mut Builder, text: &str) -> Result<(), ErrorText>
 }
 
 fn set_operator_secret(builder: &mut Builder, text: &str) -> Result<(), ErrorText> {
-    let secret = OperatorSecret(text.into());
+    let secret = SecretText(text.into());
     set(&mut builder.operator_secret, Some(secret))
 }
 
@@ -853,7 +854,7 @@ mod tests {
     #[cfg(feature = "tdx")]
     #[test]
     fn attested_node_takes_only_addresses_and_labels() {
-        use crate::tickets::tdx::{Attester, QuoteSource};
+        use mosaik_net::tickets::tdx::{Attester, QuoteSource};
 
         struct NoQuotes;
 

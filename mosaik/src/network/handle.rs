@@ -14,6 +14,15 @@ use std::{
 };
 
 use futures::future::BoxFuture;
+use mosaik_base::{
+    id::{NetworkId, PeerAddr, PeerId, Ticket},
+    rt::{self, Tasks},
+};
+use mosaik_net::{
+    discovery::Discovery,
+    transport::{CloseCode, Endpoint, MAX_ADMISSIONS, Pool},
+};
+use mosaik_streams::Streams;
 use tokio::{
     runtime::{Handle, RuntimeFlavor},
     sync::{Mutex, Semaphore},
@@ -23,16 +32,12 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::{BuildError, Builder, datadir::DataDir};
+#[cfg(feature = "groups")]
+use crate::groups::TaskControl;
 use crate::{
-    discovery::Discovery,
     explain::Explanation,
-    groups::{Groups, TaskControl},
-    id::{NetworkId, PeerAddr, PeerId, Ticket},
     insight::{self, Health, Insight, Readiness, Status, Survey},
-    rt::{self, Tasks},
-    services::Services,
-    streams::Streams,
-    transport::{CloseCode, Endpoint, MAX_ADMISSIONS, Pool},
+    layers::{Groups, Services},
 };
 
 /// How long dropping the last handle waits for subscriptions to end. Consumers that lack messages get longer.
@@ -136,6 +141,7 @@ impl Network {
             stopping: Mutex::new(()),
             stopped: AtomicBool::new(false),
         });
+        #[cfg(feature = "groups")]
         inner
             .parts
             .groups
@@ -147,6 +153,7 @@ impl Network {
     }
 
     /// Returns a handle for a leader task, from the value that `start` has given to the groups.
+    #[cfg(feature = "groups")]
     pub(super) fn of_task(inner: Arc<dyn Any + Send + Sync>) -> Self {
         Self {
             inner: inner.downcast().expect("groups belong to a network"),
@@ -189,11 +196,13 @@ impl Network {
     }
 
     /// Returns the handle for joining replicated groups.
+    #[cfg(feature = "groups")]
     pub fn groups(&self) -> &Groups {
         &self.inner.parts.groups
     }
 
     /// Returns the handle for serving and calling services.
+    #[cfg(feature = "services")]
     pub fn services(&self) -> &Services {
         &self.inner.parts.services
     }
@@ -318,20 +327,23 @@ impl Network {
     /// ```
     #[doc(alias = "graceful shutdown")]
     pub async fn shutdown(&self) {
-        let task = TaskControl::current();
-        if self.owner.is_none() || task.is_some() {
-            // The shutdown cancels the leader task that calls it, so another task must finish it.
-            let node = self.clone();
-            let finish = async move { node.stop_once().await };
-            drop(self.inner.parts.tasks.spawn_uncancelled(finish));
-        }
-        if let Some(task) = task {
-            // Otherwise the shutdown would wait for the step that awaits it.
-            return tokio::select! {
-                biased;
-                () = self.stop_once() => {}
-                () = async { task.stopping().await; task.end(); std::future::pending().await } => {}
-            };
+        #[cfg(feature = "groups")]
+        {
+            let task = TaskControl::current();
+            if self.owner.is_none() || task.is_some() {
+                // The shutdown cancels the leader task that calls it, so another task must finish it.
+                let node = self.clone();
+                let finish = async move { node.stop_once().await };
+                drop(self.inner.parts.tasks.spawn_uncancelled(finish));
+            }
+            if let Some(task) = task {
+                // Otherwise the shutdown would wait for the step that awaits it.
+                return tokio::select! {
+                    biased;
+                    () = self.stop_once() => {}
+                    () = async { task.stopping().await; task.end(); std::future::pending().await } => {}
+                };
+            }
         }
         self.stop_once().await;
     }
@@ -348,6 +360,7 @@ impl Network {
 }
 
 /// Allows opening collections with a `Network`.
+#[cfg(feature = "groups")]
 impl AsRef<Groups> for Network {
     fn as_ref(&self) -> &Groups {
         self.groups()

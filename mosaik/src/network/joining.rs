@@ -1,14 +1,11 @@
 //! Opens the groups and stores that declare `join` or `observe`.
 
 use futures::FutureExt as _;
+use mosaik_base::{compact::Order as _, id::keyed};
+use mosaik_net::declare::{self, GroupDecl, GroupTags};
 
 use super::{BuildError, Network};
-use crate::{
-    compact::Order as _,
-    declare::{self, GroupDecl, GroupTags},
-    groups::OrderCheck,
-    id::keyed,
-};
+use crate::groups::OrderCheck;
 
 /// The options `join` and `observe` of one declaration.
 #[derive(Debug)]

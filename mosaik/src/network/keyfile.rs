@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{
+use mosaik_base::{
     id::SecretKey,
     rt::{self, fs},
 };

@@ -1,10 +1,11 @@
 //! The methods by which a leader task or a lock task reaches the rest of its node.
 
+use mosaik_streams::Producer;
+
 use super::{Network, Topic};
 use crate::{
     collections::Hold,
     groups::{Lead, Leadable},
-    streams::Producer,
 };
 
 impl<M: Leadable> Lead<M> {

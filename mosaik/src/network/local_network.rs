@@ -9,8 +9,10 @@ use std::{
     path::Path,
 };
 
+use mosaik_base::{id::PeerAddr, rt};
+use mosaik_net::discovery::remembered;
+
 use super::{BuildError, Builder, bootstrap::Start, datadir};
-use crate::{discovery::remembered, id::PeerAddr, rt};
 
 impl Builder {
     /// Whether nothing lets other machines in: neither a credential, nor [`public`](Self::public).
@@ -156,8 +158,9 @@ fn is_own(ip: IpAddr) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use mosaik_base::id::{NetworkId, SecretKey};
+
     use super::*;
-    use crate::id::{NetworkId, SecretKey};
 
     fn named() -> Builder {
         Builder::new("n".into())

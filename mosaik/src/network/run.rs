@@ -2,9 +2,10 @@
 
 use anyhow::{Context as _, anyhow};
 use futures::future::BoxFuture;
+use mosaik_base::rt::Signals;
+use mosaik_net::discovery::check_name;
 
 use super::Network;
-use crate::{discovery::check_name, rt::Signals};
 
 impl Network {
     /// Waits for SIGTERM, Ctrl-C or a call of [`shutdown`](Self::shutdown), and then shuts the node down.

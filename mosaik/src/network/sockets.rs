@@ -9,7 +9,7 @@ use std::{
     path::Path,
 };
 
-use crate::rt::fs;
+use mosaik_base::rt::fs;
 
 /// The file in the data directory, with one socket address per line.
 const FILE: &str = "sockets";

@@ -1,10 +1,9 @@
 //! Producers and consumers from the type that declares a topic.
 
+use mosaik_net::declare::Declared;
+use mosaik_streams::{Consumer, ConsumerBuilder, Producer, ProducerBuilder};
+
 use super::Network;
-use crate::{
-    declare::Declared,
-    streams::{Consumer, ConsumerBuilder, Producer, ProducerBuilder},
-};
 
 /// Constructors such as `Price::producer(&network)`, for types declared with `#[mosaik::stream]`.
 ///

@@ -3,13 +3,13 @@
 use std::{fs::File, io::Read as _, net::SocketAddr, path::Path, str::FromStr};
 
 use data_encoding::HEXLOWER_PERMISSIVE;
-
-use super::bootstrap::Start;
-use crate::{
+use mosaik_base::{
     error_text::{ErrorText, error_text},
     id::{ParseAddrError, SecretKey, unquoted},
-    tickets::AccessTicket,
 };
+use mosaik_net::tickets::AccessTicket;
+
+use super::bootstrap::Start;
 
 /// The largest file with a secret, in bytes.
 const MAX_FILE: u64 = 64 * 1024;
@@ -177,8 +177,9 @@ pub(super) fn assigned_value(text: &str) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
+    use mosaik_base::id::PeerAddr;
+
     use super::*;
-    use crate::id::PeerAddr;
 
     #[test]
     fn white_space_around_a_secret_is_ignored() {

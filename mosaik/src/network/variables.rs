@@ -4,8 +4,11 @@
 
 use std::{ffi::OsString, path::Path};
 
+use mosaik_base::{error_text::ErrorText, id::NetworkId};
+use mosaik_net::discovery::edit_distance;
+
 use super::values::{assigned_value, is_placeholder, plain, switch};
-use crate::{discovery::edit_distance, error_text::ErrorText, id::NetworkId, insight::Doubt};
+use crate::insight::Doubt;
 
 pub(super) const NETWORK: &str = "MOSAIK_NETWORK";
 pub(super) const SECRET: &str = "MOSAIK_SHARED_SECRET";

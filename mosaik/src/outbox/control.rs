@@ -2,6 +2,7 @@
 
 use std::any::Any;
 
+use mosaik_base::id::keyed::group_name;
 use tracing::warn;
 
 use super::{
@@ -15,7 +16,7 @@ use super::{
         retries::GivenUp,
     },
 };
-use crate::{groups::Ctx, id::keyed::group_name};
+use crate::groups::Ctx;
 
 /// A page takes no further message once it has this size: 1 MiB.
 const PAGE_BYTES: usize = 1024 * 1024;

@@ -8,6 +8,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
+use mosaik_base::error_text::ErrorText;
 
 use super::state::{
     binding::{Bound, CheckMessage, Label},
@@ -19,12 +20,9 @@ use super::state::{
     retries::{GivenUp, Retries},
     seen::{Table, Window},
 };
-use crate::{
-    error_text::ErrorText,
-    groups::{
-        Ctx, GroupError, Groups, Options, Resources,
-        layer::{Annex, Caller, Setting, SettingId, Settings},
-    },
+use crate::groups::{
+    Ctx, GroupError, Groups, Options, Resources,
+    layer::{Annex, Caller, Setting, SettingId, Settings},
 };
 
 /// A group takes no outside commands while its outboxes together hold this much: 256 MiB.

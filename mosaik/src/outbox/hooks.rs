@@ -5,6 +5,8 @@ use std::{
     iter::{once, repeat},
 };
 
+use mosaik_base::{compact::VecMap, rt};
+
 use super::{
     control,
     fields::{Fields, OutboxField},
@@ -15,17 +17,13 @@ use super::{
     },
     tasks::plan::plan,
 };
-use crate::{
-    compact::VecMap,
-    groups::{
-        AskError, Ctx, Interface, Reply, Unknown,
-        layer::{
-            Content, Decoded, GLANCE, Layer, LayerCommand, LazyCommands, REACHED, Right, Settings,
-            Worth,
-        },
-        number,
+use crate::groups::{
+    AskError, Ctx, Interface, Reply, Unknown,
+    layer::{
+        Content, Decoded, GLANCE, Layer, LayerCommand, LazyCommands, REACHED, Right, Settings,
+        Worth,
     },
-    rt,
+    number,
 };
 
 /// The layer of one type of state.

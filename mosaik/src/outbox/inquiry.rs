@@ -3,6 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use mosaik_base::{
+    id::{
+        GroupId, PeerId,
+        keyed::{directory_name, split},
+    },
+    rt, wire,
+};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::state::{
@@ -14,12 +21,7 @@ use super::state::{
 };
 use crate::{
     groups::{Groups, layer::GLANCE, number},
-    id::{
-        GroupId, PeerId,
-        keyed::{directory_name, split},
-    },
     operator::Reach,
-    rt, wire,
 };
 
 /// A host that is silent for this time is asked again later.

@@ -4,6 +4,10 @@
 
 use std::time::Duration;
 
+use mosaik_base::{
+    error_text::{ErrorText, error_text},
+    rt, wire,
+};
 use serde::{Deserialize, Serialize};
 
 use super::state::{
@@ -12,11 +16,7 @@ use super::state::{
     position::{Block, Position},
     retries::GivenUp,
 };
-use crate::{
-    error_text::{ErrorText, error_text},
-    groups::GroupError,
-    rt, wire,
-};
+use crate::groups::GroupError;
 
 /// Takes an [`Order`], and returns whether it took effect.
 pub(super) const ORDER: &str = "outbox.order";

@@ -1,6 +1,8 @@
 //! Tells whether a group is there, without a call.
 
-use crate::{groups::Groups, id::GroupId};
+use mosaik_base::id::GroupId;
+
+use crate::groups::Groups;
 
 pub(super) const ABSENT: &str = "the key is unknown or deleted, or all its hosts are away";
 

@@ -7,6 +7,12 @@ use std::{
 };
 
 use futures::FutureExt as _;
+use mosaik_base::{
+    compact::VecMap,
+    error_text::{ErrorText, error_text},
+    id::keyed::group_name,
+    rt::{self, lock},
+};
 
 use super::{
     declare::{Value, output_schema},
@@ -26,17 +32,11 @@ use super::{
         retries::{FailedCall, NextTry, Try},
     },
 };
-use crate::{
-    compact::VecMap,
-    error_text::{ErrorText, error_text},
-    groups::{
-        Resources, append,
-        layer::Caller,
-        number,
-        solo::{SoloGroup, SoloGroups},
-    },
-    id::keyed::group_name,
-    rt::{self, lock},
+use crate::groups::{
+    Resources, append,
+    layer::Caller,
+    number,
+    solo::{SoloGroup, SoloGroups},
 };
 
 const TAKEN: &str = "another call has removed the message";

@@ -38,54 +38,13 @@
 //! - [`Serving::close`] fails no call that ends within the server's grace period.
 //! - A server past its limits refuses calls at once, as [`Cause::Busy`].
 
-// A client keeps one *session* with each server: two byte streams, which `pipe` drives. `proto` has the
-// messages and the decisions. `node` lists the servers of this node, and accepts sessions for them.
-// `explanation`, `status` and `problems` render the `facts` of servers and clients, which include their `history`.
-// `value` keeps all this code out of the application's crate.
-mod client;
-mod condition;
-mod error;
-mod explanation;
-mod facts;
-#[cfg(any(test, fuzzing))]
-#[path = "../../harnesses/services.rs"]
-mod fuzz;
-mod handle;
-mod history;
-mod hook;
-mod hops;
-mod listing;
-mod method;
-mod node;
-mod offers;
-mod pipe;
-mod problems;
-mod proto;
-mod requirements;
-mod server;
-mod status;
-mod tallies;
-mod tests;
-mod unknown;
-mod value;
-
-pub use crate::status::WriteError;
-pub use client::{Answers, Call, Client, ClientBuilder, Replies, WithMetadata};
-pub(crate) use client::{DynamicAnswers, DynamicMethod};
-pub use condition::{Condition, When};
-pub use error::{CallError, CallRefusal};
-pub use explanation::ServiceExplanation;
-pub use handle::{ServerBuilder, Services, Serving};
-pub use hook::{CallEnd, CallInfo, Hook};
-pub(crate) use listing::MethodTypes;
-#[doc(hidden)]
-pub use listing::{ListedService, ServiceListing};
-pub use method::Method;
-pub use proto::{
-    message::{Cause, MAX_MESSAGE, Outcome},
-    metadata::{MAX_METADATA, Metadata},
+pub use mosaik_services::{
+    Answers, Call, CallEnd, CallError, CallInfo, CallRefusal, Caller, Cause, Client, ClientBuilder,
+    Condition, Hook, MAX_MESSAGE, MAX_METADATA, Message, Metadata, Method, Outcome, Replies,
+    ServerBuilder, ServiceExplanation, Services, Serving, When, WithMetadata, WriteError,
 };
-pub use server::Caller;
 #[doc(hidden)]
-pub use server::Items;
-pub use value::Message;
+pub use mosaik_services::{Items, ListedService, ServiceListing};
+
+#[cfg(test)]
+mod tests;

@@ -1,22 +1,21 @@
 //! Tests that a peer which violates the protocol ends only its own calls.
-#![cfg(test)]
 
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{FutureExt as _, stream};
-
-use super::{
+use mosaik_base::wire;
+use mosaik_services::{
     Cause, Method, Outcome,
     method::Declaration,
     pipe::{Pipe, Recipient},
     proto::message::{CallHeader, Failure, Hello, JsonCheck, Malformed, Part, ToClient, ToServer},
     value::Types,
 };
+
 use crate::{
     Network,
     sim::{Host, World},
-    wire,
 };
 
 const ECHO: Method<u64, u64> = Method::new("echo");
@@ -104,7 +103,7 @@ fn garbage_from_server_fails_only_its_calls() {
         index: 0,
         part: Part::End,
     };
-    let attacks: [&dyn Fn(&super::pipe::Outbox); 2] = [
+    let attacks: [&dyn Fn(&mosaik_services::pipe::Outbox); 2] = [
         &|outbox| outbox.main.push(0, &u64::MAX, Bytes::new(), false),
         &|outbox| outbox.bulk.push(0, &end, Bytes::new(), false),
     ];

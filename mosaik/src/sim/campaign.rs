@@ -9,8 +9,9 @@ use std::{
     thread,
 };
 
+use mosaik_base::{error_text::ErrorText, rt};
+
 use super::{DiskNemesis, Nemesis, Schedule, World};
-use crate::{error_text::ErrorText, rt};
 
 /// The variable that names the one seed to run.
 const SEED: &str = "MOSAIK_SIM_SEED";

@@ -2,6 +2,7 @@
 
 use std::{path::PathBuf, time::Duration};
 
+use mosaik_base::rt::disk::Damage;
 use rand::{
     RngExt as _, SeedableRng as _,
     rngs::StdRng,
@@ -9,7 +10,6 @@ use rand::{
 };
 
 use super::{Fault, Schedule};
-use crate::rt::disk::Damage;
 
 /// Separates the random numbers of these faults from those of the other faults.
 const STREAM: u64 = 0x6469_736b;

@@ -6,10 +6,10 @@ use std::{
     time::Duration,
 };
 
+use mosaik_base::rt::{self, lock};
 use tokio::sync::oneshot;
 
 use super::World;
-use crate::rt::{self, lock};
 
 const DEFAULT_LATENCY: Duration = Duration::from_millis(10);
 

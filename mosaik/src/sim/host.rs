@@ -12,20 +12,20 @@ use std::{
 };
 
 use futures::future::{BoxFuture, join_all};
-use tokio::sync::oneshot;
-
-use crate::{
+use mosaik_base::{
     id::{NetworkId, PeerAddr, PeerId, SecretKey},
-    network::{Builder, Network},
     rt::{
         self,
         disk::Damage,
         lock,
         machine::{Machine, Process},
     },
-    transport::memory::Fabric,
     wire::PROTOCOL,
 };
+use mosaik_net::transport::memory::Fabric;
+use tokio::sync::oneshot;
+
+use crate::network::{Builder, Network};
 
 /// The port that [`Host::builder`] binds.
 const PORT: u16 = 4000;

@@ -139,4 +139,5 @@ pub use processor::Processor;
 pub use schedule::{Fault, Schedule, Step};
 pub use world::{DEFAULT_LIMIT, World};
 
-pub use crate::{rt::disk::Damage, transport::memory::Conditions};
+pub use mosaik_base::rt::disk::Damage;
+pub use mosaik_net::transport::memory::Conditions;

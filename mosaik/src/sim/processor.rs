@@ -6,15 +6,13 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::Host;
-use crate::{
-    compact::Order as _,
-    rt,
-    transport::{
-        KEEP_ALIVE,
-        memory::{Fabric, Work},
-    },
+use mosaik_base::{compact::Order as _, rt};
+use mosaik_net::transport::{
+    KEEP_ALIVE,
+    memory::{Fabric, Work},
 };
+
+use super::Host;
 
 /// The step in which processor time is handed out.
 const SLICE: Duration = Duration::from_millis(10);

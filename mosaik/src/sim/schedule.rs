@@ -2,11 +2,12 @@
 
 use std::{collections::BTreeSet, fmt, io, path::PathBuf, time::Duration};
 
-use super::{Conditions, DiskImage, Host, World};
-use crate::{
+use mosaik_base::{
     compact::{Order as _, VecMap},
     rt::{self, disk::Damage},
 };
+
+use super::{Conditions, DiskImage, Host, World};
 
 /// Longer than any schedule.
 const FOR_EVER: Duration = Duration::from_secs(1 << 32);

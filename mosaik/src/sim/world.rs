@@ -13,18 +13,18 @@ use std::{
 };
 
 use futures::future::{LocalBoxFuture, join_all};
-use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
-use tokio::{runtime::Runtime, sync::mpsc};
-
-use super::{Conditions, Host, Processor};
-use crate::{
+use mosaik_base::{
     compact::VecMap,
     rt::{
         self, Instant, lock,
         machine::{Machine, Panic},
     },
-    transport::memory::Fabric,
 };
+use mosaik_net::transport::memory::Fabric;
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
+use tokio::{runtime::Runtime, sync::mpsc};
+
+use super::{Conditions, Host, Processor};
 
 /// The default virtual time after which a run counts as hung: one hour.
 pub const DEFAULT_LIMIT: Duration = Duration::from_secs(3600);

@@ -7,18 +7,21 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
+use mosaik_base::{
+    compact::VecMap,
+    id::{PeerId, keyed::group_name},
+    rt::lock,
+};
+
 use super::{error::LabError, now::Now as _};
 use crate::{
     collections::{self, DeclaredStore, Entered, Store, Stored},
-    compact::VecMap,
     groups::{
         DeclaredGroup, Emits, Group, GroupClient, Leadable, Resources, decode_all,
         solo::{Inputs, LEADER, MAX_TIME, SoloGroup, SoloGroups},
     },
-    id::{PeerId, keyed::group_name},
     key::{KeyedGroup, key_text},
     outbox::solo::Uncommitted,
-    rt::lock,
 };
 
 /// Midnight UTC on 1 January 2000, in milliseconds since 1970.

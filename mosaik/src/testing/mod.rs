@@ -44,6 +44,7 @@ mod lab;
 mod now;
 mod outboxes;
 mod replay;
+#[cfg(feature = "services")]
 mod schemas;
 
 pub use error::LabError;

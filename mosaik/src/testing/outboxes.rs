@@ -2,6 +2,7 @@
 
 use std::any::type_name;
 
+use mosaik_base::{error_text::ErrorText, rt::lock};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
@@ -9,12 +10,11 @@ use super::{
     lab::{Lab, or_panic},
     now::Now as _,
 };
+#[cfg(feature = "topics")]
+use crate::topics::DurableTopic;
 use crate::{
-    error_text::ErrorText,
     groups::{Group, decode_all, solo::LEADER},
     outbox::solo::{Job, SoloOutbox},
-    rt::lock,
-    topics::DurableTopic,
 };
 
 /// The longest chain of messages that cause each other, in one call.
@@ -59,6 +59,7 @@ impl Lab {
 
     /// Returns all messages of a durable topic that outboxes have [delivered](Self::deliver) to it, oldest first.
     #[track_caller]
+    #[cfg(feature = "topics")]
     pub fn published<T: DurableTopic>(&self) -> Vec<T> {
         let messages = lock(&self.datums);
         let topic = T::declaration().name;

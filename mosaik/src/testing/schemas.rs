@@ -1,15 +1,15 @@
 //! Lists the declarations of a program without a node.
 
+use mosaik_base::{error_text::ErrorText, schema::SchemaError};
+use mosaik_net::declare::Declared;
+use mosaik_services::ListedService;
+
+#[cfg(feature = "topics")]
+use crate::topics::{self, DurableTopic};
 use crate::{
     collections::ListedStore,
-    declare::Declared,
-    error_text::ErrorText,
     groups::{Application, DeclaredGroup, Listing},
-    keyed,
     network::ProgramSchemas,
-    schema::SchemaError,
-    services::ListedService,
-    topics::{self, DurableTopic},
 };
 
 impl ProgramSchemas {
@@ -19,13 +19,14 @@ impl ProgramSchemas {
     /// Fails if a node would refuse the types or the options.
     pub fn with_group<M: Application + DeclaredGroup>(self) -> Result<Self, SchemaError> {
         let name = M::declaration().name;
-        if !M::IS_KEYED {
-            return self.with_listing(Listing::of::<M>(name, M::options()));
+        #[cfg(feature = "keyed")]
+        if M::IS_KEYED {
+            let mut options = M::options();
+            options.per.0 = M::PER_CHECK;
+            let [directory, key] = crate::keyed::listings(name, options, Listing::of::<M>);
+            return self.with_listing(directory)?.with_listing(key);
         }
-        let mut options = M::options();
-        options.per.0 = M::PER_CHECK;
-        let [directory, key] = keyed::listings(name, options, Listing::of::<M>);
-        self.with_listing(directory)?.with_listing(key)
+        self.with_listing(Listing::of::<M>(name, M::options()))
     }
 
     /// Adds a type with `#[mosaik::replicated]`, with its declared name and options.
@@ -49,6 +50,7 @@ impl ProgramSchemas {
     ///
     /// # Errors
     /// Fails if `T` cannot be traced and states no schema, or if a node would refuse the options.
+    #[cfg(feature = "topics")]
     pub fn with_durable_topic<T: DurableTopic>(self) -> Result<Self, SchemaError> {
         let declared = T::declaration();
         let (group, limits) = topics::listing(&declared, T::LIMITS, T::group_options());

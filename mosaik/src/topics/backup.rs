@@ -11,6 +11,11 @@ use std::{
 
 use anyhow::{Context as _, anyhow, ensure};
 use bytes::Bytes;
+use mosaik_base::{
+    id::{GroupId, GroupKind, PeerId},
+    rt::{self, Tasks, fs},
+    wire,
+};
 use serde::de::DeserializeOwned;
 use tokio_util::{
     sync::{CancellationToken, DropGuard},
@@ -32,10 +37,7 @@ use super::{
 };
 use crate::{
     groups::{Export, Groups, layer::Level, number},
-    id::{GroupId, GroupKind, PeerId},
     operator::Reach,
-    rt::{self, Tasks, fs},
-    wire,
 };
 
 /// The interval at which a pin is renewed.

@@ -1,12 +1,10 @@
 //! The errors of producers, consumers and workers.
 
+use mosaik_base::status::{Outcome, WriteError};
 use serde::{Deserialize, Serialize};
 
 use super::state::position::TopicPosition;
-use crate::{
-    groups::GroupError,
-    status::{Outcome, WriteError},
-};
+use crate::groups::GroupError;
 
 /// Why a message is not acknowledged. Check the [`outcome`](Self::outcome) before you send it again.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -2,6 +2,9 @@
 
 use std::sync::LazyLock;
 
+use mosaik_base::rt;
+use mosaik_net::declare::{Schema, SchemaSource};
+
 use super::state::{
     annex::LEVELS,
     append::Append,
@@ -15,18 +18,16 @@ use super::state::{
     upkeep::Upkeep,
 };
 use crate::{
-    declare::{Schema, SchemaSource},
     groups::{
         Application, AskError, Ctx, Group, Here, Interface, Leadable, Reply, Unencodable, Unknown,
         layer::{Layer, Levels, Right},
         number,
     },
     outbox::declare::{Access, Declaration},
-    rt,
 };
 
 /// The start of the name of a topic's group.
-pub(crate) const GROUP_PREFIX: &str = crate::id::TOPIC_PREFIX;
+pub(crate) const GROUP_PREFIX: &str = mosaik_base::id::TOPIC_PREFIX;
 /// The number of the only query, which returns an `Option<Layout>`.
 pub(super) const NEWEST_LAYOUT: u64 = number("topic.newest_layout");
 

@@ -6,6 +6,8 @@ use std::{
 };
 
 use bytes::Bytes;
+use mosaik_base::id::MemberId;
+use mosaik_streams::Key;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -21,7 +23,7 @@ use super::{
         position::TopicPosition,
     },
 };
-use crate::{id::MemberId, outbox::OutboxMark, streams::Key};
+use crate::outbox::OutboxMark;
 
 /// A member answers after this time, even if the awaited message or file has not come.
 pub(super) const LONG_POLL: Duration = Duration::from_secs(5);

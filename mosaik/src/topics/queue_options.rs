@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use mosaik_base::error_text::{ErrorText, error_text};
+
 use super::state::{
     consumer::{MAX_SHARES, check_name},
     limits::Capacity,
 };
-use crate::error_text::{ErrorText, error_text};
 
 pub(crate) struct QueueOptions {
     /// The queues that exist without a worker.

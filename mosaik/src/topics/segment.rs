@@ -13,6 +13,7 @@
 use std::{collections::BTreeMap, io, ops::Range};
 
 use bytes::Bytes;
+use mosaik_base::wire;
 use serde::{Deserialize, Serialize};
 
 use super::state::{
@@ -20,7 +21,6 @@ use super::state::{
     log::SegmentId,
     position::{Hash, TopicPosition, shortened},
 };
-use crate::wire;
 
 #[cfg(any(test, fuzzing))]
 #[path = "../../harnesses/segments.rs"]
@@ -249,8 +249,10 @@ fn damaged(why: &str) -> io::Error {
 
 #[cfg(test)]
 mod tests {
+    use mosaik_base::rt::fs;
+
     use super::*;
-    use crate::{rt::fs, topics::state::block::Origin};
+    use crate::topics::state::block::Origin;
 
     #[test]
     fn file_of_large_and_small_blocks_is_sound() {

@@ -1,5 +1,6 @@
 //! The parts of a topic's state that a member sends to operators.
 
+use mosaik_base::id::PeerId;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -14,7 +15,6 @@ use super::{
         share::{Letter, StoredJob},
     },
 };
-use crate::id::PeerId;
 
 /// A page of a list ends once its messages have this size: 1 MiB.
 pub(super) const PAGE_BYTES: usize = 1 << 20;

@@ -1,4 +1,4 @@
-//! Runs the harnesses in `mosaik/harnesses` under libFuzzer.
+//! Runs the harnesses of the library's crates under libFuzzer.
 
 use std::{fs, path::Path};
 

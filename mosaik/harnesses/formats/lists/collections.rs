@@ -2,6 +2,8 @@
 //!
 //! A `String` stands for the user's key, a `u32` for the value, and a `u16` for the priority.
 
+use mosaik_base::fuzz::formats::{fingerprint, pin_layouts, pin_types};
+
 use super::{
     cell::state::CellState,
     counter::state::CounterState,
@@ -16,7 +18,6 @@ use super::{
     state::State,
     vec::state::VecState,
 };
-use crate::fuzz::formats::{fingerprint, pin_layouts, pin_types};
 
 type Cell = CellState<u32>;
 type Map = MapState<String, u32>;

@@ -1,17 +1,19 @@
 //! The pinned formats that belong to no subsystem: frames, addresses and saved schemas.
 
-use super::{pin_layouts, pin_types};
-use crate::{
-    ProgramSchemas,
+use mosaik_base::{
+    fuzz::formats::{pin_layouts, pin_types},
     id::{PeerAddr, PeerId, Ticket},
     json::{Json, JsonError},
     schema::{Fingerprint, FullSchema},
     wire::{self, END, HEADER_LEN, MAX_FRAME},
 };
 
+use crate::{ProgramSchemas, groups::Version};
+
 pin_types! {
     "common/peer address": PeerAddr,
     "common/json error": JsonError,
+    "groups/version": Version,
     "schemas/fingerprint": Fingerprint,
     "schemas/full schema": FullSchema,
     "schemas/schemas of a program": ProgramSchemas,

@@ -1,5 +1,7 @@
 //! The pinned formats of keyed groups: the directory, and what its hosts store and answer.
 
+use mosaik_base::fuzz::formats::{fingerprint, pin_layouts, pin_types};
+
 use super::{
     access::{Answer, Request},
     machine::{Found, Listed},
@@ -9,7 +11,7 @@ use super::{
         notes::Deletion,
     },
 };
-use crate::fuzz::formats::{fingerprint, pin_layouts, pin_types, signatures};
+use crate::fuzz::formats::signatures;
 
 pin_types! {
     "keyed/directory": Directory,

@@ -2,13 +2,14 @@
 //!
 //! A `u32` stands for the user's message or answer, and a `String` for the user's key.
 
+use mosaik_base::fuzz::formats::{fingerprint, pin_layouts, pin_types};
+
 use super::{
     Compared, EffectKey, Envelope, Inbox, Inquiry, KeyRecord, KeyedOutbox, Outbox, OutboxMark,
     Positions, Receipt, Seen, Undelivered,
     message::{Failure, LastError, Listing, Order, Page, Read},
     state::{failures::Failures, final_ends::FinalEnds, position::Position},
 };
-use crate::fuzz::formats::{fingerprint, pin_layouts, pin_types};
 
 type OnceTable = Seen<String, Compared<u16, u32>>;
 

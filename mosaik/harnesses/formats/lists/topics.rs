@@ -3,9 +3,13 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
+use mosaik_base::{
+    fuzz::formats::{fingerprint, pin_layouts, pin_types},
+    wire,
+};
 
 use crate::{
-    fuzz::formats::{fingerprint, pin_layouts, pin_types, signatures},
+    fuzz::formats::signatures,
     topics::{
         message::{Failure, Holdings, Page, Request, Synced},
         proto::{
@@ -29,7 +33,6 @@ use crate::{
         },
         summary::{DelayedPage, JobPage, LetterPage, Summary},
     },
-    wire,
 };
 
 type Output<C> = <C as Command>::Output;

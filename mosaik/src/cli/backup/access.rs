@@ -3,6 +3,11 @@
 use std::time::Duration;
 
 use anyhow::anyhow;
+use mosaik_base::{
+    id::{PeerId, keyed::directory_name},
+    rt,
+    status::suggest,
+};
 
 use super::args::Target;
 use crate::{
@@ -13,11 +18,8 @@ use crate::{
         waiting,
     },
     groups::Unavailable,
-    id::{PeerId, keyed::directory_name},
     network::Network,
     operator::Patience,
-    rt,
-    status::suggest,
     topics::backup::Courier,
 };
 

@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, ensure};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use mosaik_base::{compact::VecMap, id::keyed::directory_name, rt};
 
 use super::{
     access::{Access, Failure},
@@ -22,11 +23,8 @@ use crate::{
         peers::settled,
         signal::{End, Interrupt},
     },
-    compact::VecMap,
-    id::keyed::directory_name,
     network::Network,
     outbox::operator::Operator,
-    rt,
 };
 
 pub(super) async fn run(args: Backup, interrupt: &Interrupt) -> anyhow::Result<End> {

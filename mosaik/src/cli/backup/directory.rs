@@ -11,9 +11,10 @@ use std::{
 };
 
 use anyhow::{Context as _, bail, ensure};
+use mosaik_base::rt::fs;
 
 use super::manifest::{MANIFEST, Manifest, PLAIN, SEGMENTS};
-use crate::{cli::output::note, rt::fs};
+use crate::cli::output::note;
 
 const MARKER: &str = "manifest.json.unfinished";
 

@@ -6,6 +6,11 @@ use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use mosaik_base::{
+    compact::VecMap,
+    rt::{self, Tasks},
+    status::suggest,
+};
 use tokio::sync::oneshot;
 use tracing::Span;
 
@@ -16,12 +21,9 @@ use super::{
 };
 use crate::{
     cli::keyed::{CONCURRENT_KEYS, Family, is_hosted, is_keyed},
-    compact::VecMap,
     keyed,
     network::Network,
     outbox::operator::Operator,
-    rt::{self, Tasks},
-    status::suggest,
 };
 
 /// The hold of a killed command lapses after this time.

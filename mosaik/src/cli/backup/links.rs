@@ -1,10 +1,10 @@
 //! The links of a backup, as its manifest records them.
 
+use mosaik_base::compact::VecSet;
 use serde::{Deserialize, Serialize};
 
 use crate::{
     cli::output::{note, printable},
-    compact::VecSet,
     outbox::operator::SavedLink,
 };
 

@@ -12,6 +12,7 @@ use std::{collections::BTreeSet, fs, io, path::Path, sync::Arc};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use data_encoding::{BASE64, HEXLOWER};
 use indicatif::HumanBytes;
+use mosaik_base::{compact::VecMap, id::keyed, wire};
 use serde::{Deserialize, Serialize};
 
 use super::links::Links;
@@ -20,11 +21,8 @@ use crate::{
         keys::without_bom,
         output::{note, print, printable},
     },
-    compact::VecMap,
     groups::{ExportHeader, GroupSchema},
-    id::keyed,
     topics::backup::{Folder, Segment},
-    wire,
 };
 
 pub(super) const MANIFEST: &str = "manifest.json";

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use futures::future::join_all;
+use mosaik_base::{compact::VecSet, status::OutboxFlow};
 
 use super::{
     access::Access,
@@ -14,10 +15,8 @@ use super::{
 };
 use crate::{
     cli::{output::printable, watcher},
-    compact::VecSet,
     network::Network,
     outbox::operator::{Condition, Operator, SavedLink},
-    status::OutboxFlow,
 };
 
 const STILL_HELD: &str = "the groups are restored, but outboxes are still held; run the command again, or see `mosaik status`";

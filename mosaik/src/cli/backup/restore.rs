@@ -7,6 +7,11 @@ use std::{cell::RefCell, path::Path};
 
 use anyhow::{Context as _, ensure};
 use futures::{StreamExt as _, stream};
+use mosaik_base::{
+    compact::{Order as _, VecMap},
+    id::GroupId,
+    rt,
+};
 use serde_json::json;
 
 use super::{
@@ -32,14 +37,11 @@ use crate::{
         replace::{self, UNSAVED},
         signal::{End, Interrupt},
     },
-    compact::{Order as _, VecMap},
     groups::{Export, ImportError, ImportRefused},
-    id::GroupId,
     keyed::KeyPhase,
     network::Network,
     operator::Patience,
     outbox::operator::Operator,
-    rt,
 };
 
 /// The number of groups that are checked at a time.

@@ -5,6 +5,10 @@ use std::path::Path;
 use anyhow::{Context as _, anyhow, ensure};
 use futures::future::join;
 use indicatif::ProgressBar;
+use mosaik_base::{
+    id::{GroupId, PeerId},
+    status::suggest,
+};
 
 use super::{
     access::{Access, Failure},
@@ -17,10 +21,8 @@ use crate::{
         output::{note, printable},
     },
     groups::{ExportError, ExportHeader, Exporting, MemberRole, Unavailable},
-    id::{GroupId, PeerId},
     network::Network,
     outbox::operator::FieldKinds,
-    status::suggest,
 };
 
 #[derive(Clone, Copy)]

@@ -6,6 +6,15 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, ensure};
 use futures::{StreamExt as _, stream};
+use mosaik_base::{
+    compact::VecMap,
+    id::{
+        GroupId, PeerId,
+        keyed::{directory_name, family_of_directory, split},
+    },
+    rt,
+};
+use mosaik_net::discovery::WATCHER;
 
 use super::{
     access::{Access, Failure, RETRY},
@@ -19,17 +28,10 @@ use crate::{
         keys::family_of,
         output::{note, printable},
     },
-    compact::VecMap,
-    discovery::WATCHER,
-    id::{
-        GroupId, PeerId,
-        keyed::{directory_name, family_of_directory, split},
-    },
     insight::{self, Inventory},
     keyed::kinds::{Listing, listing},
     network::Network,
     operator::Patience,
-    rt,
 };
 
 /// The number of nodes that are asked at a time.

@@ -4,6 +4,10 @@ use std::{io, path::Path};
 
 use anyhow::{Context as _, ensure};
 use futures::future::join_all;
+use mosaik_base::{
+    id::PeerId,
+    rt::{self, fs},
+};
 
 use super::{
     access::Access,
@@ -17,10 +21,8 @@ use crate::{
         export,
         output::{note, printable},
     },
-    id::PeerId,
     network::Network,
     outbox::operator::Operator,
-    rt::{self, fs},
     topics::backup::{Courier, Folder, Segment, SegmentId},
 };
 

@@ -15,6 +15,12 @@ use futures::{
     stream::FuturesUnordered,
 };
 use indicatif::ProgressBar;
+use mosaik_base::{
+    compact::VecMap,
+    id::{PeerId, keyed},
+    rt::{self, Pace},
+    status,
+};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
@@ -33,12 +39,8 @@ use crate::{
         output::{note, printable},
         watcher,
     },
-    compact::VecMap,
     groups::Exporting,
-    id::{PeerId, keyed},
     outbox::operator::{Ends, Operator},
-    rt::{self, Pace},
-    status,
     topics::backup::{Courier, is_topic},
 };
 

@@ -8,6 +8,7 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use mosaik_base::rt;
 
 use super::{
     args::Verify,
@@ -19,7 +20,6 @@ use crate::{
         signal::{End, Interrupt},
     },
     groups::{Export, ExportHeader},
-    rt,
     topics::backup::{Segment, segments_of},
 };
 
@@ -134,7 +134,11 @@ pub(super) fn load(dir: &Path, saved: &Saved) -> anyhow::Result<Export> {
     let room = state.try_reserve_exact(usize::try_from(saved.bytes)?);
     room.context("the state does not fit into memory")?;
     let header = read(dir, saved, &mut state)?;
-    Ok(Export { header, state })
+    Ok(Export {
+        header,
+        state,
+        non_exhaustive: (),
+    })
 }
 
 /// Copies a group's state to `state`. Fails unless the file is the one that the manifest describes.

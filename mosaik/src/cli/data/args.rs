@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use mosaik_base::error_text::ErrorText;
+use mosaik_services::Metadata;
 
 use crate::{
     cli::{
@@ -10,9 +12,7 @@ use crate::{
         variables::Credential,
         watcher::Watcher,
     },
-    error_text::ErrorText,
     network::values::read_secret,
-    services::Metadata,
 };
 
 const GET_EXAMPLES: &str = "\

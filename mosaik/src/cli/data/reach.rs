@@ -3,6 +3,7 @@
 use std::{cell::Cell, iter};
 
 use anyhow::{Context as _, anyhow};
+use mosaik_services::Outcome;
 
 use super::args::Common;
 use crate::{
@@ -15,7 +16,6 @@ use crate::{
     },
     dynamic::{Client, Error, Group, Store, is_group},
     network::Network,
-    services::Outcome,
 };
 
 const UNKNOWN: &str = "the outcome is unknown, so check before you repeat the call";

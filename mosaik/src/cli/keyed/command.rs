@@ -4,6 +4,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::Args;
+use mosaik_base::{
+    id::{
+        PeerId,
+        keyed::{group_name, split},
+    },
+    status::suggest,
+};
 use serde_json::json;
 
 use super::family::{Family, is_hosted, is_keyed};
@@ -18,13 +25,8 @@ use crate::{
         waiting::announced,
         watcher::{self, Watcher},
     },
-    id::{
-        PeerId,
-        keyed::{group_name, split},
-    },
     keyed::{DeleteOptions, KeyError, KeyInfo, KeyPhase, Operator},
     network::Network,
-    status::suggest,
 };
 
 pub(in crate::cli) const EXAMPLES: &str = "\

@@ -4,22 +4,24 @@ use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Context as _, bail, ensure};
 use futures::{StreamExt as _, future::LocalBoxFuture, stream};
-
-use crate::{
-    cli::output::{note, printable},
-    groups::Options,
+use mosaik_base::{
     id::{
         GroupId, GroupKind,
         keyed::{directory_name, group_name, split},
     },
+    rt,
+    status::suggest,
+};
+
+use crate::{
+    cli::output::{note, printable},
+    groups::Options,
     insight,
     keyed::{
         KeyError, Operator,
         kinds::{Listing, listing},
     },
     network::Network,
-    rt,
-    status::suggest,
 };
 
 /// The number of keys on which a command works at a time.
@@ -50,10 +52,8 @@ impl<'a> Family<'a> {
         key: Option<&str>,
         timeout: Option<Duration>,
     ) -> Self {
-        let mut options = Options {
-            key: key.map(Into::into),
-            ..Options::default()
-        };
+        let mut options = Options::default();
+        options.key = key.map(Into::into);
         options.command_timeout = timeout.unwrap_or(options.command_timeout);
         Self {
             network,

@@ -4,6 +4,11 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail, ensure};
 use clap::Args;
+use mosaik_base::{
+    id::{GroupId, keyed::group_name},
+    rt,
+    status::text::escaped_lines,
+};
 
 use super::{list, mend::Mender};
 use crate::{
@@ -16,11 +21,8 @@ use crate::{
         waiting::announced,
         watcher::{self, Watcher},
     },
-    id::{GroupId, keyed::group_name},
     network::Network,
     outbox::operator::{Operator, split_lane},
-    rt,
-    status::text::escaped_lines,
 };
 
 /// The number of times that a leader is asked for its status, and the pause between them.

@@ -6,6 +6,11 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::ensure;
 use futures::{StreamExt as _, stream};
+use mosaik_base::{
+    compact::VecSet,
+    rt,
+    status::{Code, OutboxFlow, OutboxStatus, Problem, text::escaped},
+};
 use serde::Serialize;
 
 use crate::{
@@ -15,11 +20,8 @@ use crate::{
         output::{note, print},
         watcher,
     },
-    compact::VecSet,
     network::Network,
     outbox::operator::{Condition, Operator, OutboxView, split_lane},
-    rt,
-    status::{Code, OutboxFlow, OutboxStatus, Problem, text::escaped},
 };
 
 /// The number of groups that are asked at a time.

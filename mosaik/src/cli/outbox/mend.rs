@@ -3,13 +3,13 @@
 use std::time::UNIX_EPOCH;
 
 use anyhow::{Context as _, bail, ensure};
+use mosaik_base::status::{suggest, text::escaped};
 use serde_json::{Value, json};
 
 use crate::{
     cli::output::{note, print},
     groups::{GroupError, Refusal},
     outbox::operator::{Condition, Message, Operator, OperatorError, OutboxView},
-    status::{suggest, text::escaped},
 };
 
 /// The number of messages that are fetched at a time.

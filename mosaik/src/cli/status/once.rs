@@ -3,6 +3,11 @@
 use std::{fmt::Write as _, time::Duration};
 
 use anyhow::{Context as _, bail};
+use mosaik_base::{
+    compact::VecMap,
+    rt,
+    status::text::{escaped, escaped_lines},
+};
 use serde_json::{Value, json};
 
 use super::tables::{self, Order, Table};
@@ -13,11 +18,8 @@ use crate::{
         signal::End,
         watcher,
     },
-    compact::VecMap,
     insight::{self, Survey},
     network::Network,
-    rt,
-    status::text::{escaped, escaped_lines},
 };
 
 /// The rows of each table, and the problems, that `status` prints without `--all`.

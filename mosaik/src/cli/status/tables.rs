@@ -1,14 +1,16 @@
 //! The tables of nodes, topics, services, groups, outboxes and methods that `status` prints and `top` draws. All cells are escaped.
 
 use indicatif::HumanBytes;
+use mosaik_base::{
+    compact::{Order as _, VecMap, VecSet},
+    id::PeerId,
+    status::{KeyedNames, text::escaped},
+};
 use ratatui::text::Span;
 
 use crate::{
     cli::{backlogs, methods, stored},
-    compact::{Order as _, VecMap, VecSet},
-    id::PeerId,
     insight::{Calls, Finding, Kind, Node, Offers, Role, Severity, Status, Survey},
-    status::{KeyedNames, text::escaped},
 };
 
 /// The number of nodes that a problem names.

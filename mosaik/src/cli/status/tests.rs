@@ -31,7 +31,7 @@ fn survey(seconds: u64) -> Survey {
             .health
             .problems
             .push(Subject::new(Kind::Topic, HOSTILE).fault(
-                crate::status::Code::NoCounterpart,
+                mosaik_base::status::Code::NoCounterpart,
                 "nobody reads",
                 "start a consumer",
             ));
@@ -87,7 +87,7 @@ fn top_shows_whole_problems_at_any_width() {
     let cause = format!("{}{}", "a long cause ".repeat(12), "語".repeat(70));
     let problems = (0..9).map(|n| {
         Subject::new(Kind::Topic, "t").fault(
-            crate::status::Code::NoCounterpart,
+            mosaik_base::status::Code::NoCounterpart,
             format!("{cause}{n}"),
             "act",
         )
@@ -227,7 +227,7 @@ fn thousand_keys_fold_into_one_line() {
                     ..bank(number)
                 };
                 let risk = Subject::new(Kind::Group, &key.name).risk(
-                    crate::status::Code::VoterMissing,
+                    mosaik_base::status::Code::VoterMissing,
                     "weak",
                     "wait",
                 );
@@ -243,7 +243,7 @@ fn thousand_keys_fold_into_one_line() {
                 ..bank(number)
             });
             status.keyed.push(line);
-            assert!(serde_json::to_vec(status).unwrap().len() < crate::wire::MAX_FRAME / 4);
+            assert!(serde_json::to_vec(status).unwrap().len() < mosaik_base::wire::MAX_FRAME / 4);
         })
     };
     let survey = Survey {
@@ -280,7 +280,7 @@ fn wrapping_never_breaks_a_command() {
 
 #[test]
 fn json_has_causes_without_their_offsets() {
-    use crate::status::{Missing, Obstacle};
+    use mosaik_base::status::{Missing, Obstacle};
 
     let mut topic = producer("t", 0, 0);
     topic.waits = Some(Missing::new(Obstacle::Absent, "nobody listens"));

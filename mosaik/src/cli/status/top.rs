@@ -8,6 +8,7 @@ use std::{
 
 use anyhow::{Context as _, bail};
 use futures::{StreamExt as _, stream};
+use mosaik_base::{rt, status::suggestion::commands_in};
 use ratatui::{
     Frame,
     crossterm::event::{self, Event, KeyCode, KeyEvent, KeyEventKind, KeyModifiers},
@@ -25,8 +26,6 @@ use crate::{
     cli::{admission, signal::End, watcher},
     insight::{Finding, Severity, Survey},
     network::Network,
-    rt,
-    status::suggestion::commands_in,
 };
 
 /// How often the keyboard is read.

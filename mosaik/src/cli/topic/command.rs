@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use clap::Args;
+use mosaik_base::{schema::Dialect, status::text::escaped_lines};
+use mosaik_net::declare::Described;
 
 use super::{
     jobs::{ChosenJobs, DelayedFilter, JobFilter, parse_id},
@@ -20,10 +22,7 @@ use crate::{
         waiting::announced,
         watcher::Watcher,
     },
-    declare::Described,
     network::Network,
-    schema::Dialect,
-    status::text::escaped_lines,
     topics::{
         DelayedId,
         operator::{GROUP_PREFIX, Operator},

@@ -5,13 +5,12 @@ use clap::{
     Args,
     builder::{PossibleValuesParser, TypedValueParser as _},
 };
+use mosaik_base::{rt, status::suggest};
 use serde_json::json;
 
 use super::{mend::Mender, show::line};
 use crate::{
     cli::output::{note, print},
-    rt,
-    status::suggest,
     topics::{
         DelayedId, ParseDelayedIdError,
         operator::{DelayedMessage, JobState, OpenJob, QueueOutcome},

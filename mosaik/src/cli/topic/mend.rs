@@ -5,6 +5,7 @@ use clap::{
     Args,
     builder::{PossibleValuesParser, TypedValueParser as _},
 };
+use mosaik_base::status::suggest;
 use serde_json::{Value, json};
 
 use super::{
@@ -13,7 +14,6 @@ use super::{
 };
 use crate::{
     cli::output::{self, Output, note, print},
-    status::suggest,
     topics::operator::{ConsumerView, DeadLetter, Operator, Place, ShareView, TopicLimits},
 };
 

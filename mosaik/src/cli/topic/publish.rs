@@ -3,15 +3,13 @@
 use std::{collections::VecDeque, time::Duration};
 
 use anyhow::{Context as _, anyhow, ensure};
+use mosaik_base::{id::TOPIC_PREFIX, rt, status::text::escaped};
 
 use super::reach::{HEADING, TopicAccess};
 use crate::{
     cli::{encoding::Encoding, input::Lines, waiting},
     dynamic::{Batch, DurablePublisher, Input},
-    id::TOPIC_PREFIX,
     network::Network,
-    rt,
-    status::text::escaped,
     topics::{AppendError, operator::Queued},
 };
 

@@ -7,6 +7,8 @@ use std::{cell::Cell, pin::pin};
 
 use anyhow::ensure;
 use clap::{Args, FromArgMatches as _};
+use mosaik_base::id::GroupId;
+use mosaik_net::discovery::Catalog;
 
 use crate::{
     cli::{
@@ -15,9 +17,7 @@ use crate::{
         secrets::{GROUP_KEY_TIP, GroupKey, removed},
         variables::{Credential, doubts, without_blanks},
     },
-    discovery::Catalog,
     dynamic::Client,
-    id::GroupId,
     network::{Network, values::read_secret},
     topics::{backup::is_topic, operator::GROUP_PREFIX},
 };

@@ -4,6 +4,10 @@ use std::{ops::RangeInclusive, time::Duration};
 
 use anyhow::ensure;
 use futures::{StreamExt as _, stream};
+use mosaik_base::{
+    compact::VecSet,
+    status::{suggest, text::escaped},
+};
 use serde::Serialize;
 use serde_json::json;
 
@@ -14,9 +18,7 @@ use crate::{
         output::{note, print},
         watcher,
     },
-    compact::VecSet,
     network::Network,
-    status::{suggest, text::escaped},
     topics::{
         backup::is_topic,
         operator::{GROUP_PREFIX, MemberFiles, MemberView, Operator, TopicLimits, TopicView},

@@ -4,6 +4,7 @@ use std::{cell::Cell, future::poll_fn, time::Duration};
 
 use anyhow::{bail, ensure};
 use futures::future::BoxFuture;
+use mosaik_base::{id::TOPIC_PREFIX, rt, status::text::escaped};
 use serde_json::json;
 
 use super::{
@@ -17,10 +18,7 @@ use crate::{
         waiting,
     },
     dynamic::{DurableSubscriber, JsonText, StoredDatum},
-    id::TOPIC_PREFIX,
     network::Network,
-    rt,
-    status::text::escaped,
     topics::{
         CommitError, ReadError,
         operator::{Cursor, ERROR_PAUSE, Place},

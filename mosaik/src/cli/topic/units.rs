@@ -2,11 +2,11 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use mosaik_base::rt;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::{
     cli::units::{self, SIZE_UNITS, TIME_UNITS},
-    rt,
     topics::operator::Place,
 };
 

@@ -9,6 +9,7 @@ use std::{
 use anyhow::Context as _;
 use bytes::Bytes;
 use clap::{Args, Subcommand, ValueEnum};
+use mosaik_base::rt;
 use serde_json::json;
 use tokio::net::TcpListener;
 
@@ -24,7 +25,6 @@ use crate::{
     },
     insight::http,
     network::Network,
-    rt,
 };
 
 /// The time from the start of one survey to the start of the next.

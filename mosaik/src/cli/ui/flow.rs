@@ -1,14 +1,14 @@
 //! The flow of data: programs, and the topics, services and groups between them.
 
+use mosaik_base::{
+    compact::{Order as _, VecMap, VecSet},
+    id::PeerId,
+    status::{Kind, Missing, Obstacle, OutboxFlow, OutboxStatus, Producer, Severity, line_name},
+};
 use serde::Serialize;
 
 use super::tracker::{Reading, Readings, Tracker, Verb, hub_name};
-use crate::{
-    compact::{Order as _, VecMap, VecSet},
-    id::PeerId,
-    insight::{Finding, Node, Survey},
-    status::{Kind, Missing, Obstacle, OutboxFlow, OutboxStatus, Producer, Severity, line_name},
-};
+use crate::insight::{Finding, Node, Survey};
 
 /// A label leaves out a lag below this, or below one second of the edge's rate. Such a lag is in flight.
 const SMALL_LAG: f64 = 10.0;
@@ -393,7 +393,7 @@ impl Edge {
                 Verb::Calls | Verb::Serves => "no server",
                 Verb::Uses | Verb::Replicates | Verb::Sends => "no member",
             },
-            Some(Obstacle::Other) => "waits",
+            Some(_) => "waits",
             None if holds_back => "holds back",
             None => return lines,
         };
@@ -415,7 +415,7 @@ fn worst(problems: &[Finding], kind: Kind, matches: impl Fn(&str, &[PeerId]) -> 
     let states = problems.iter().filter_map(|Finding { problem, nodes }| {
         let state = match problem.severity {
             Severity::Fault => State::Fault,
-            Severity::Risk => State::Risk,
+            _ => State::Risk,
         };
         (problem.subject.kind == kind && matches(&problem.subject.name, nodes)).then_some(state)
     });

@@ -8,10 +8,10 @@ use dagre::{
     graph::{Graph, GraphOptions},
     layout::types::LabelPos,
 };
+use mosaik_base::status::{Kind, text::escaped};
 use serde::Serialize;
 
 use super::flow::Flow;
-use crate::status::{Kind, text::escaped};
 
 /// The most boxes and edges together that get a layout. A larger picture is unreadable, and its layout takes seconds.
 const MAX_PARTS: usize = 600;

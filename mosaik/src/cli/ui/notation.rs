@@ -1,7 +1,8 @@
 //! A flow as DOT or Mermaid. Boxes are numbered, so a name appears only in an escaped label.
 
+use mosaik_base::status::{Kind, text::escaped};
+
 use super::flow::{Flow, State};
-use crate::status::{Kind, text::escaped};
 
 const RISK_COLOUR: &str = "#b45309";
 const FAULT_COLOUR: &str = "#dc2626";
@@ -20,10 +21,10 @@ pub(super) fn dot(flow: &Flow) -> String {
     };
     for (index, block) in flow.boxes.iter().enumerate() {
         let shape = match block.kind {
-            Kind::Node => "box",
             Kind::Topic => "ellipse",
             Kind::Service => "hexagon",
             Kind::Group => "cylinder",
+            _ => "box",
         };
         let label = dot_label([&block.name, &block.detail]);
         let paint = paint(block.state);
@@ -45,10 +46,10 @@ pub(super) fn mermaid(flow: &Flow) -> String {
     let mut lines = vec!["flowchart LR".to_owned()];
     for (index, block) in flow.boxes.iter().enumerate() {
         let (open, close) = match block.kind {
-            Kind::Node => ("[", "]"),
             Kind::Topic => ("([", "])"),
             Kind::Service => ("{{", "}}"),
             Kind::Group => ("[(", ")]"),
+            _ => ("[", "]"),
         };
         let label = mermaid_label([&block.name, &block.detail]);
         lines.push(format!("  n{index}{open}{label}{close}"));

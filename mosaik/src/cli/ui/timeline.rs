@@ -2,15 +2,15 @@
 
 use std::collections::VecDeque;
 
+use mosaik_base::{
+    compact::VecMap,
+    id::PeerId,
+    status::{Group, Role},
+};
 use serde::Serialize;
 
 use super::{flow::State, tracker::Tracker};
-use crate::{
-    compact::VecMap,
-    id::PeerId,
-    insight::{Node, Survey},
-    status::{Group, Role},
-};
+use crate::insight::{Node, Survey};
 
 /// The number of events that the timeline keeps.
 const MAX_EVENTS: usize = 200;

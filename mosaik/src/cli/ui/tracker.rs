@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use serde::Serialize;
-
-use crate::{
+use mosaik_base::{
     compact::VecMap,
     id::{PeerId, PeerNames, keyed::family_of_directory},
-    insight::{Node, Survey},
     status::{Calls, Consumer, KeyedNames, Kind, Missing, Role, Status, line_name},
 };
+use serde::Serialize;
+
+use crate::insight::{Node, Survey};
 
 /// The number of statuses that a rate spans.
 const WINDOW: usize = 4;

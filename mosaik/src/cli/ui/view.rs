@@ -2,6 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use mosaik_base::{
+    compact::VecMap,
+    id::PeerId,
+    status::{Code, Group, Obstacle, Role, Severity},
+};
 use serde_json::{Value, json};
 
 use super::{
@@ -12,10 +17,7 @@ use super::{
 };
 use crate::{
     cli::{backlogs, methods, stored},
-    compact::VecMap,
-    id::PeerId,
     insight::{Finding, Node, Survey},
-    status::{Code, Group, Obstacle, Role, Severity},
 };
 
 /// The most rows in a table.

@@ -1,19 +1,17 @@
 //! The state machine of a cell.
 
+use mosaik_base::wire::Rules;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use crate::{
-    collections::state::{
-        State, Value,
-        changes::{Changes, Edit},
-        codec::Newest,
-        exchange::{self, Exchanged},
-        pager::PageError,
-        rows::{self, Row, Rows, Verb, Written},
-        shared::Stamped,
-        stamp::{Mark, Stamp},
-    },
-    wire::Rules,
+use crate::collections::state::{
+    State, Value,
+    changes::{Changes, Edit},
+    codec::Newest,
+    exchange::{self, Exchanged},
+    pager::PageError,
+    rows::{self, Row, Rows, Verb, Written},
+    shared::Stamped,
+    stamp::{Mark, Stamp},
 };
 
 /// The replicated state of a cell: an optional value.

@@ -1,16 +1,14 @@
 //! The state machine of a counter.
 
+use mosaik_base::wire::Rules;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use crate::{
-    collections::state::{
-        State,
-        changes::Edit,
-        codec::InvalidSnapshot,
-        rows::{Row, Rows, Verb, Written},
-        stamp::Stamp,
-    },
-    wire::Rules,
+use crate::collections::state::{
+    State,
+    changes::Edit,
+    codec::InvalidSnapshot,
+    rows::{Row, Rows, Verb, Written},
+    stamp::Stamp,
 };
 
 /// The replicated state of a counter, initially zero.

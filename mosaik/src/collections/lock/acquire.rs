@@ -6,16 +6,14 @@
 
 use std::time::Duration;
 
+use mosaik_base::rt::{self, Instant};
+
 use super::{
     LockHolder,
     guard::{LockGuard, LockHandle, RENEWED_AFTER, await_outcome, was_held},
     state::{Holder, LockWrite, LockWrote},
 };
-use crate::{
-    collections::map::millis,
-    groups::GroupError,
-    rt::{self, Instant},
-};
+use crate::{collections::map::millis, groups::GroupError};
 
 /// After this many renewals, the guard is returned regardless of how much of the lease is left.
 const MAX_RENEWALS: u32 = 3;

@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use mosaik_base::rt::{self, Instant, lock};
 use tokio::sync::oneshot;
 use tokio_util::{
     sync::{CancellationToken, DropGuard},
@@ -25,7 +26,6 @@ use crate::{
         GroupError,
         turns::{Grant, Turn},
     },
-    rt::{self, Instant, lock},
 };
 
 pub(super) type LockHandle = Handle<LockState, LockChange>;

@@ -3,15 +3,13 @@
 use std::{panic::Location, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
+use mosaik_base::rt;
 use tracing::debug;
 
 use super::LockWriter;
-use crate::{
-    groups::{
-        GroupError, Supervised,
-        turns::{Body, Hold, Turn, TurnTask},
-    },
-    rt,
+use crate::groups::{
+    GroupError, Supervised,
+    turns::{Body, Hold, Turn, TurnTask},
 };
 
 /// The lease of [`LockWriter::hold`].

@@ -9,6 +9,7 @@ pub(crate) mod transaction;
 use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt as _, future::BoxFuture};
+use mosaik_base::id::PeerId;
 use tokio::sync::oneshot;
 
 pub use self::guard::LockGuard;
@@ -16,7 +17,7 @@ use super::{
     Builder,
     handle::{Handle, collection},
 };
-use crate::{groups::GroupError, id::PeerId};
+use crate::groups::GroupError;
 use state::{Holder, LockState, LockWrite};
 use transaction::LockTransaction;
 

@@ -1,18 +1,15 @@
 //! The state machine of a lock.
 
+use mosaik_base::{id::PeerId, wire::Rules};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use crate::{
-    collections::state::{
-        State,
-        changes::Edit,
-        codec::InvalidSnapshot,
-        rows::{Row, Rows, Verb, Written},
-        stamp::{Stamp, Stamps},
-        ttl::Expiry,
-    },
-    id::PeerId,
-    wire::Rules,
+use crate::collections::state::{
+    State,
+    changes::Edit,
+    codec::InvalidSnapshot,
+    rows::{Row, Rows, Verb, Written},
+    stamp::{Stamp, Stamps},
+    ttl::Expiry,
 };
 
 /// The replicated state of a lock: its holder and the end of the lease.

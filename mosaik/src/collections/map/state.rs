@@ -2,26 +2,26 @@
 
 use std::{hash::Hasher, marker::PhantomData};
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
-
-use crate::{
-    collections::state::{
-        Key, State, Value,
-        changes::Edit,
-        codec::{self, Ascending, Each, Gather, Gathered, InvalidSnapshot, Newest},
-        exchange::{self, Exchanged},
-        journal::Journaled,
-        pager::{PageError, Pager},
-        probe_key, probe_span,
-        read_set::Seen,
-        rows::{self, Found, Row, Rows, Verb, Written},
-        shared::Stamped,
-        stamp::{Mark, Stamp, Stamps},
-        table::{self, HashTrie, Sorted, Span, Table},
-        ttl::{Deadlines, Expiry},
-    },
+use mosaik_base::{
     error_text::ErrorText,
     wire::{self, Rules, Window},
+};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+
+use crate::collections::state::{
+    Key, State, Value,
+    changes::Edit,
+    codec::{self, Ascending, Each, Gather, Gathered, InvalidSnapshot, Newest},
+    exchange::{self, Exchanged},
+    journal::Journaled,
+    pager::{PageError, Pager},
+    probe_key, probe_span,
+    read_set::Seen,
+    rows::{self, Found, Row, Rows, Verb, Written},
+    shared::Stamped,
+    stamp::{Mark, Stamp, Stamps},
+    table::{self, HashTrie, Sorted, Span, Table},
+    ttl::{Deadlines, Expiry},
 };
 
 /// The replicated state of a map, in a hashed or sorted [table](Table).

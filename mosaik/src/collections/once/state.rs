@@ -1,19 +1,17 @@
 //! The state machine of a `Once`.
 
+use mosaik_base::wire::Rules;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    collections::{
-        cell::state::{CellRead, CellState},
-        state::{
-            State, Value,
-            changes::Edit,
-            rows::{Row, Rows, Verb, Written},
-            shared::Stamped,
-            stamp::Stamp,
-        },
+use crate::collections::{
+    cell::state::{CellRead, CellState},
+    state::{
+        State, Value,
+        changes::Edit,
+        rows::{Row, Rows, Verb, Written},
+        shared::Stamped,
+        stamp::Stamp,
     },
-    wire::Rules,
 };
 
 /// The replicated state of a `Once`: a value that never changes after it is set.

@@ -7,24 +7,24 @@ use std::{
     sync::Arc,
 };
 
-use serde::{Deserialize, Serialize};
-
-use crate::{
-    collections::state::{
-        Key, State, Value,
-        changes::Edit,
-        codec,
-        journal::{JournaledHashTrie, JournaledSorted},
-        pager::{PageError, Pager},
-        probe_key, probe_span,
-        read_set::Seen,
-        rows::{self, Found, Row, Rows, Verb, Written},
-        shared::Stamped,
-        stamp::Stamp,
-        table::{self, Span},
-    },
+use mosaik_base::{
     error_text::ErrorText,
     wire::{Rules, Window},
+};
+use serde::{Deserialize, Serialize};
+
+use crate::collections::state::{
+    Key, State, Value,
+    changes::Edit,
+    codec,
+    journal::{JournaledHashTrie, JournaledSorted},
+    pager::{PageError, Pager},
+    probe_key, probe_span,
+    read_set::Seen,
+    rows::{self, Found, Row, Rows, Verb, Written},
+    shared::Stamped,
+    stamp::Stamp,
+    table::{self, Span},
 };
 
 mod apply;

@@ -2,23 +2,23 @@
 
 use std::hash::Hasher;
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
-
-use crate::{
-    collections::state::{
-        Key, State,
-        changes::Edit,
-        codec::{self, Ascending, Each, Gather, Gathered, InvalidSnapshot},
-        journal::JournaledHashTrie,
-        pager::{PageError, Pager},
-        probe_key, probe_span,
-        read_set::Seen,
-        rows::{self, Found, Row, Rows, Verb, Written},
-        stamp::Stamp,
-        table::{Span, Table as _},
-    },
+use mosaik_base::{
     error_text::ErrorText,
     wire::{Rules, Window},
+};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+
+use crate::collections::state::{
+    Key, State,
+    changes::Edit,
+    codec::{self, Ascending, Each, Gather, Gathered, InvalidSnapshot},
+    journal::JournaledHashTrie,
+    pager::{PageError, Pager},
+    probe_key, probe_span,
+    read_set::Seen,
+    rows::{self, Found, Row, Rows, Verb, Written},
+    stamp::Stamp,
+    table::{Span, Table as _},
 };
 
 /// The replicated state of a set. Elements have no version stamps, so an element that is removed

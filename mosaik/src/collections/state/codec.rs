@@ -5,13 +5,13 @@
 
 use std::{fmt, marker::PhantomData};
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser::SerializeSeq as _};
-
-use super::stamp::Stamp;
-use crate::{
+use mosaik_base::{
     error_text::{ErrorText, error_text},
     wire,
 };
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser::SerializeSeq as _};
+
+use super::stamp::Stamp;
 
 /// Returns the encoded size of the largest item, in bytes. An item that cannot be encoded counts as
 /// too large.

@@ -23,8 +23,7 @@ use std::{
 };
 
 use foldhash::fast::FixedState;
-
-use crate::compact::Order as _;
+use mosaik_base::compact::Order as _;
 
 /// The seed is arbitrary, but fixed so that all replicas do the same work. Peers trust each other,
 /// and no replicated state depends on the resulting order.

@@ -2,11 +2,12 @@
 
 use std::{marker::PhantomData, ops::Deref};
 
+use mosaik_base::rt;
+
 use super::{
     FREED_ASIDE,
     table::{AHEAD, HashTrie, Sorted, Table},
 };
-use crate::rt;
 
 /// Maximum number of writes in a journal. Beyond this, the table is cloned instead. The limit is
 /// low in tests so that they reach it.

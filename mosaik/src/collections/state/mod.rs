@@ -15,12 +15,12 @@
 use std::hash::{Hash, Hasher};
 use std::ops::Bound;
 
-use serde::{Serialize, de::DeserializeOwned};
-
-use crate::{
+use mosaik_base::{
     error_text::ErrorText,
     wire::{Rules, Window},
 };
+use serde::{Serialize, de::DeserializeOwned};
+
 use changes::Edit;
 use pager::{PageError, Pager};
 use rows::{Found, Row, Rows, Written};
@@ -232,7 +232,10 @@ mod tests {
         assert_eq!(state.last_stamp(), Stamp::NEVER);
         assert!(state.fits(&stamps));
         assert!(!state.is_filled());
-        assert_eq!(crate::wire::encode(&state).unwrap(), vec![0; S::UNUSED_LEN]);
+        assert_eq!(
+            mosaik_base::wire::encode(&state).unwrap(),
+            vec![0; S::UNUSED_LEN]
+        );
     }
 
     #[test]

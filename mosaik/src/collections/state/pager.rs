@@ -6,13 +6,13 @@
 //! pages, and an item that keeps its place is listed exactly once.
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
-
-use super::rows::{self, Row, Written};
-use crate::{
+use mosaik_base::{
     error_text::ErrorText,
     wire::{self, DecodeError, Encodable, Rules},
 };
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use super::rows::{self, Row, Written};
 
 /// A page ends with the row that reaches this size: 256 KiB.
 const MAX_BYTES: usize = 256 * 1024;

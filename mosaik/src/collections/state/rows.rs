@@ -1,12 +1,11 @@
 //! The contents and changes of any collection, in one form for a reader that lacks its types.
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
-
-use crate::{
+use mosaik_base::{
     error_text::{ErrorText, error_text},
     wire::{self, DecodeError, Encodable, Rules},
 };
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 /// An item of a collection, or a change. A part that the row does not have is empty.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

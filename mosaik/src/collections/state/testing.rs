@@ -167,7 +167,7 @@ impl<S: State> Replica<S> {
             state: decode(&state).unwrap(),
             stamps: decode(&stamps).unwrap(),
         };
-        let mut window = crate::wire::Window::of(&state);
+        let mut window = mosaik_base::wire::Window::of(&state);
         assert_eq!(S::read_back(&mut window).and(window.end()), Ok(()));
         assert_eq!(encode(&restored.state), state);
         assert!(restored.state.fits(&restored.stamps));

@@ -2,6 +2,7 @@
 
 use std::{any::Any, marker::PhantomData, panic::AssertUnwindSafe, sync::Arc};
 
+use mosaik_base::compact::Opaque;
 use serde::{Serialize, Serializer};
 
 use super::{
@@ -9,7 +10,6 @@ use super::{
     stamp::{Moment, Stamp},
     table::Sorted,
 };
-use crate::compact::Opaque;
 
 /// Maximum number of expired values that one command removes. Expiry runs as part of other commands
 /// and must not delay them for long. Later commands remove the remaining values.

@@ -7,6 +7,7 @@ use std::{
     sync::Arc,
 };
 
+use mosaik_base::wire::Rules;
 use serde::Serialize;
 
 use crate::{
@@ -20,7 +21,6 @@ use crate::{
         },
     },
     groups::{GroupError, append, append_arguments},
-    wire::Rules,
 };
 
 /// A transaction's working copy of one collection.
@@ -115,7 +115,7 @@ impl<S: State> Draft<S, S::Read> {
         let head = (self.read.into_inner(), self.writes.count);
         let mut bytes = append(&self.rules, Vec::new(), &head).unwrap();
         bytes.extend(self.writes.bytes);
-        crate::wire::decode(&bytes).unwrap()
+        mosaik_base::wire::decode(&bytes).unwrap()
     }
 
     /// Adds the read set and the writes to `proposal`.

@@ -119,6 +119,7 @@ pub use draft::{Draft, Proposal};
 use std::error::Error;
 
 use futures::future::BoxFuture;
+use mosaik_base::rt;
 
 use super::{
     contention::Place,
@@ -126,10 +127,7 @@ use super::{
     store::Store,
     store_layout::{HandleOf, Stored},
 };
-use crate::{
-    groups::{GroupError, TRANSACTION, number},
-    rt,
-};
+use crate::groups::{GroupError, TRANSACTION, number};
 
 #[diagnostic::on_unimplemented(
     message = "a transaction must return an `Option` or a `Result` (`Some` or `Ok` commits), not `{Self}`",

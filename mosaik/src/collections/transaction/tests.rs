@@ -6,29 +6,27 @@
 
 use std::{fmt::Debug, ops::Bound, sync::Arc, time::Duration};
 
+use mosaik_base::id::PeerId;
 use proptest::prelude::*;
 
 use super::*;
-use crate::{
-    collections::{
-        Cell, Counter, End, Limit, Lock, Map, Once, PriorityQueue, Set, SortedMap, Vec as List,
-        cell::state::CellWrite,
-        counter::state::CounterWrite,
-        lock::state::LockWrite,
-        map::state::MapWrite,
-        once::state::OnceWrite,
-        queue::state::QueueWrite,
-        set::state::SetWrite,
-        state::{
-            State,
-            changes::Changes,
-            table::Span,
-            testing::{CollidingKey, Replica, spans_below},
-        },
-        store_layout::{DraftOf, Stored},
-        vec::state::VecWrite,
+use crate::collections::{
+    Cell, Counter, End, Limit, Lock, Map, Once, PriorityQueue, Set, SortedMap, Vec as List,
+    cell::state::CellWrite,
+    counter::state::CounterWrite,
+    lock::state::LockWrite,
+    map::state::MapWrite,
+    once::state::OnceWrite,
+    queue::state::QueueWrite,
+    set::state::SetWrite,
+    state::{
+        State,
+        changes::Changes,
+        table::Span,
+        testing::{CollidingKey, Replica, spans_below},
     },
-    id::PeerId,
+    store_layout::{DraftOf, Stored},
+    vec::state::VecWrite,
 };
 
 mod cost;

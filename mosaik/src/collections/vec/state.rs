@@ -3,21 +3,21 @@
 use std::hash::{Hash as _, Hasher};
 
 use imbl::Vector;
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
-
-use crate::{
-    collections::state::{
-        State, Value,
-        changes::Edit,
-        codec::{self, Each, Gather, Gathered, InvalidSnapshot, Newest},
-        pager::{PageError, Pager},
-        read_set::Seen,
-        rows::{self, Found, Row, Rows, Verb, Written},
-        shared::Stamped,
-        stamp::{Stamp, Stamps},
-    },
+use mosaik_base::{
     error_text::ErrorText,
     wire::{Rules, Window},
+};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+
+use crate::collections::state::{
+    State, Value,
+    changes::Edit,
+    codec::{self, Each, Gather, Gathered, InvalidSnapshot, Newest},
+    pager::{PageError, Pager},
+    read_set::Seen,
+    rows::{self, Found, Row, Rows, Verb, Written},
+    shared::Stamped,
+    stamp::{Stamp, Stamps},
 };
 
 /// The replicated state of a vector, which can grow and shrink at both ends.

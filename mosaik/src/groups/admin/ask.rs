@@ -3,26 +3,26 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt as _, future::BoxFuture};
+use mosaik_base::{
+    compact::Order as _,
+    id::{GroupId, PeerId},
+    rt::{self, join_all},
+};
+use mosaik_groups::{
+    member::{
+        local_member::LocalMember,
+        peers::{PeerConnection, PeerTable},
+    },
+    message::peer::Header,
+};
+use mosaik_net::transport::{CloseCode, ConnectError, Link, LinkError};
 
 use super::{
     message::MAX_REPORT,
     own_report::own_report,
     report::{GroupReport, MemberReport, Part, ReportError},
 };
-use crate::{
-    compact::Order as _,
-    groups::{
-        Groups,
-        member::{
-            local_member::LocalMember,
-            peers::{PeerConnection, PeerTable},
-        },
-        message::peer::Header,
-    },
-    id::{GroupId, PeerId},
-    rt::{self, join_all},
-    transport::{CloseCode, Link, LinkError},
-};
+use crate::groups::Groups;
 
 /// Time limit for a node's response, including the time to connect.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
@@ -46,6 +46,9 @@ pub enum Unanswered {
     /// it reopens its files after a disk error.
     #[error("it is not in the group, is stopping, or waits for its disk")]
     NoPart,
+    /// The peer's binary was built without the feature `groups`.
+    #[error("its binary lacks the feature `groups`")]
+    NoGroups,
     /// The peer was skipped because the group has more nodes than one report asks.
     #[error("not asked: a report covers at most {MAX_ASKED} nodes")]
     NotAsked,
@@ -193,7 +196,13 @@ pub(super) async fn ask<T, F: Future<Output = Result<T, LinkError>>>(
     peer_table.mesh().entry(&peer).ok_or(Unanswered::Unknown)?;
     let asked = rt::timeout(time_limit, async {
         let conn = peer_table.connect(peer).await;
-        let conn = conn.map_err(|error| Unanswered::Unreachable(error.to_string()))?;
+        let conn = conn.map_err(|error| match error {
+            ConnectError::Refused {
+                code: CloseCode::NotServed,
+                ..
+            } => Unanswered::NoGroups,
+            error => Unanswered::Unreachable(error.to_string()),
+        })?;
         steps(conn.clone()).await.map_err(Unanswered::link)
     });
     asked.await.unwrap_or(Err(Unanswered::TimedOut))

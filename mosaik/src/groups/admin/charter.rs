@@ -2,22 +2,21 @@
 
 use std::time::Duration;
 
+use mosaik_base::id::PeerId;
+use mosaik_groups::{
+    client::charter_requests::{CharterRequest, RECOVERY},
+    common::error::{CharterError, Refusal},
+    member::{local_member::LocalMember, peers::PeerTable},
+    proto::founding::charter::CharterId,
+};
+
 use super::{
     ask::{TIMEOUT, Unanswered},
     client::AskError,
     report::{GroupReport, MemberReport, MemberRole, ReportError},
     request::{ChangeCharter, Order},
 };
-use crate::{
-    groups::{
-        Groups,
-        client::charter_requests::{CharterRequest, RECOVERY},
-        common::error::{CharterError, Refusal},
-        member::{local_member::LocalMember, peers::PeerTable},
-        proto::founding::charter::CharterId,
-    },
-    id::PeerId,
-};
+use crate::groups::Groups;
 
 /// Why a request to end or resume a charter failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

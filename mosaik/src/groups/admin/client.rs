@@ -2,27 +2,28 @@
 
 use std::{sync::Arc, time::Duration};
 
+use mosaik_base::{
+    error_text::{ErrorText, error_text},
+    id::{GroupId, PeerId},
+    wire::MAX_FRAME,
+};
+use mosaik_groups::{
+    common::{error::Refusal, options},
+    member::{
+        local_member::LocalMember,
+        peers::{PeerConnection, PeerTable},
+    },
+    message::{client::End, peer::Header},
+};
+use mosaik_net::transport::{Halves, Link, within};
+
 use super::{
     ask::{TIMEOUT, Unanswered, ask},
     message::{Accepted, Envelope, MAX_DELETION, MAX_REQUEST, Rejection, Reply},
     request::{AnyRequest, Opens, Order, Request},
     transfer::Transfer,
 };
-use crate::{
-    error_text::{ErrorText, error_text},
-    groups::{
-        Groups,
-        common::{error::Refusal, options},
-        member::{
-            local_member::LocalMember,
-            peers::{PeerConnection, PeerTable},
-        },
-        message::{client::End, peer::Header},
-    },
-    id::{GroupId, PeerId},
-    transport::{Halves, Link, within},
-    wire::MAX_FRAME,
-};
+use crate::groups::Groups;
 
 /// Sends an operator's requests to one member of a group.
 pub(super) struct MemberClient<'a> {

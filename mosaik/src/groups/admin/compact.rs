@@ -1,14 +1,13 @@
 //! Takes the deleted data of a group off the disks of its members, on request.
 
+use mosaik_base::{compact::Order as _, id::PeerId};
+use mosaik_groups::common::error::Refusal;
+
 use super::{
     report::{GroupReport, MemberReport, Part, ReportError},
     request::{Compact, DropResults},
 };
-use crate::{
-    compact::Order as _,
-    groups::{api::handle::Groups, common::error::Refusal},
-    id::PeerId,
-};
+use crate::groups::api::handle::Groups;
 
 /// The result of [`Groups::compact`].
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,19 +2,17 @@
 
 use std::{path::Path, time::Duration};
 
+use mosaik_base::{error_text::ErrorText, rt};
+use mosaik_groups::{
+    member::{
+        driver::rescue_copies, local_member::LocalMember, peers::PeerTable, replica::Replica,
+    },
+    snapshot::scratch::ScratchPlace,
+};
+
 use super::{
     ask::TIMEOUT,
     request::{Compact, DropResults, Order},
-};
-use crate::{
-    error_text::ErrorText,
-    groups::{
-        member::{
-            driver::rescue_copies, local_member::LocalMember, peers::PeerTable, replica::Replica,
-        },
-        snapshot::scratch::ScratchPlace,
-    },
-    rt,
 };
 
 /// The time in which a member must catch up, write its snapshot, and rewrite its logs.

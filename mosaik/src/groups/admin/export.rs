@@ -7,6 +7,23 @@
 use std::{fmt, io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use mosaik_base::{
+    id::{GroupId, PeerId},
+    rt,
+};
+use mosaik_groups::{
+    common::error::Refusal,
+    machine::{image::ImageReader, recording::Position},
+    member::{local_member::LocalMember, replica::Replica, stopped::Stopped},
+    proto::fencing,
+    snapshot::{
+        export_file::{Export, ExportHeader},
+        format::CHUNK,
+        scratch::ScratchPlace,
+    },
+    storage::log_metadata,
+};
+use mosaik_net::transport::LinkError;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
@@ -19,24 +36,7 @@ use super::{
     request::{ExportState, Opens, ReadLog},
     transfer::Transfer,
 };
-use crate::{
-    groups::{
-        Groups,
-        common::error::Refusal,
-        machine::{image::ImageReader, recording::Position},
-        member::{local_member::LocalMember, replica::Replica, stopped::Stopped},
-        proto::fencing,
-        snapshot::{
-            export_file::{Export, ExportHeader},
-            format::CHUNK,
-            scratch::ScratchPlace,
-        },
-        storage::log_metadata,
-    },
-    id::{GroupId, PeerId},
-    rt,
-    transport::LinkError,
-};
+use crate::groups::Groups;
 
 /// Time limit for a member to prepare its state for export.
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -325,6 +325,7 @@ impl Exporting {
             true => Ok(Export {
                 header: self.header,
                 state,
+                non_exhaustive: (),
             }),
             false => Err(ExportError::Broken("a part was already read".into())),
         }
@@ -530,6 +531,7 @@ impl Chunks {
             layout,
             length: parts.len(),
             floor: fencing::unimplied(replica.charter_id(), replica.epoch()),
+            non_exhaustive: (),
         };
         Ok((ExportStart { header, assurance }, Self::new(parts)))
     }
@@ -556,6 +558,7 @@ impl Chunks {
             layout: shared.program().schemas().get().written.fingerprint(),
             length: parts.len(),
             floor: fencing::unimplied(stopped.charter_id, floor),
+            non_exhaustive: (),
         };
         let assurance = match log_metadata::contradicted(&stopped.log.state().metadata) {
             Some(_) => Assurance::Contradicted,

@@ -10,6 +10,25 @@ mod restore;
 use std::{collections::VecDeque, fmt, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use mosaik_base::{
+    id::{GroupId, PeerId},
+    rt::{self, watch},
+    status::suggest,
+};
+use mosaik_groups::{
+    client::{local_group::CloseReason, route::LeaderRoute},
+    common::error::Refusal,
+    machine::{ImportId, ImportReply, Item, ItemReply, MAX_IMPORT, Step},
+    member::{local_member::LocalMember, replica::Replica},
+    message::result::{Declined, SubmitError},
+    proto::fencing,
+    schema::{GroupSchema, SchemaState, Selection},
+    snapshot::{
+        export_file::{Export, ExportHeader},
+        format::CHUNK,
+    },
+};
+use mosaik_net::transport::{CloseCode, LinkError};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -21,26 +40,7 @@ use super::{
     request::{ImportState, Opens},
     transfer::{STALL_TIMEOUT, Transfer},
 };
-use crate::{
-    groups::{
-        Groups,
-        client::{local_group::CloseReason, route::LeaderRoute},
-        common::error::Refusal,
-        machine::{ImportId, ImportReply, Item, ItemReply, MAX_IMPORT, Step},
-        member::{local_member::LocalMember, replica::Replica},
-        message::result::{Declined, SubmitError},
-        proto::fencing,
-        schema::{GroupSchema, SchemaState, Selection},
-        snapshot::{
-            export_file::{Export, ExportHeader},
-            format::CHUNK,
-        },
-    },
-    id::{GroupId, PeerId},
-    rt::{self, watch},
-    status::suggest,
-    transport::{CloseCode, LinkError},
-};
+use crate::groups::Groups;
 
 /// Time that a member waits for a leader, per step.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);

@@ -2,17 +2,15 @@
 
 use std::time::Duration;
 
+use mosaik_base::wire::MAX_FRAME;
+use mosaik_groups::member::peers::PeerConnection;
+use mosaik_net::transport::{Halves, Link, LinkError, within};
 use serde::Serialize;
 
 use super::{
     message::{Accepted, Proof, Rejection, Reply},
     request::{Opens, Request},
     transfer::{STALL_TIMEOUT, Transfer},
-};
-use crate::{
-    groups::member::peers::PeerConnection,
-    transport::{Halves, Link, LinkError, within},
-    wire::MAX_FRAME,
 };
 
 /// The stream of an operator that waits for the reply to its request.

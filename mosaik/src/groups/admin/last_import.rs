@@ -2,20 +2,19 @@
 
 use std::time::Duration;
 
+use mosaik_base::id::{GroupId, PeerId};
+use mosaik_groups::{
+    common::error::{GroupError, Unavailable},
+    member::{local_member::LocalMember, peers::PeerTable},
+};
+
 use super::{
     ask::TIMEOUT,
     client::AskError,
     message::LastImport,
     request::{Order, ReadLastImport},
 };
-use crate::{
-    groups::{
-        Groups,
-        common::error::{GroupError, Unavailable},
-        member::{local_member::LocalMember, peers::PeerTable},
-    },
-    id::{GroupId, PeerId},
-};
+use crate::groups::Groups;
 
 impl Groups {
     /// Identifies the last import of this node's replica, and is 0 if there was none.

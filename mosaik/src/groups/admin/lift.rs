@@ -2,12 +2,11 @@
 
 use std::{io, time::Duration};
 
-use crate::{
-    discovery::{Catalog, Entry, RestoreStage},
-    groups::{Groups, common::error::Refusal},
-    id::PeerId,
-    rt,
-};
+use mosaik_base::{id::PeerId, rt};
+use mosaik_groups::common::error::Refusal;
+use mosaik_net::discovery::{Catalog, Entry, RestoreStage};
+
+use crate::groups::Groups;
 
 /// Time limit for all live nodes to confirm. Discovery drops a dead node meanwhile.
 const TIMEOUT: Duration = Duration::from_secs(30);

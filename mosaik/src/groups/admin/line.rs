@@ -8,24 +8,26 @@ use std::{
 };
 
 use bytes::Bytes;
+use mosaik_base::{
+    id::{GroupId, PeerId},
+    wire,
+};
+use mosaik_groups::{
+    common::{error::Refusal, hooks::Responder, options::Options},
+    member::{local_member::LocalMember, peers::PeerConnection},
+    message::{client::End, peer::Header},
+};
+use mosaik_net::{
+    tickets::NotAdmitted,
+    transport::{CloseCode, Halves, Link, LinkError, LinkReceiver, SendHalf, refuse, within},
+};
 
 use super::{
     ask::{TIMEOUT, Unanswered, ask},
     client::AskError,
     message::Proof,
 };
-use crate::{
-    groups::{
-        api::handle::Groups,
-        common::{error::Refusal, hooks::Responder, options::Options},
-        member::{local_member::LocalMember, peers::PeerConnection},
-        message::{client::End, peer::Header},
-    },
-    id::{GroupId, PeerId},
-    tickets::NotAdmitted,
-    transport::{CloseCode, Halves, Link, LinkError, LinkReceiver, SendHalf, refuse, within},
-    wire,
-};
+use crate::groups::api::handle::Groups;
 
 /// The largest frame before the proofs are checked, in bytes.
 const MAX_GREETING: usize = 4096;

@@ -1,15 +1,11 @@
 //! The operator's side of a [recording](super::recording).
 
 use anyhow::Context as _;
+use mosaik_base::id::{GroupId, PeerId};
+use mosaik_groups::machine::recording::{Frame, Position};
 
 use super::{export::ExportError, request::ReadLog, transfer::Transfer};
-use crate::{
-    groups::{
-        Groups,
-        machine::recording::{Frame, Position},
-    },
-    id::{GroupId, PeerId},
-};
+use crate::groups::Groups;
 
 /// The frames that one member sends in response to one request.
 pub(crate) struct LogStream {

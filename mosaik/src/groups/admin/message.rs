@@ -3,16 +3,16 @@
 //! The operator sends one [`Envelope`], and the member sends one [`Reply`]. A transfer then continues with its own frames.
 
 use bytes::Bytes;
+use mosaik_groups::{
+    common::error::Refusal,
+    snapshot::{export_file::ExportHeader, format::CHUNK},
+};
 use serde::{Deserialize, Serialize};
 
 use super::{
     export::Assurance,
     import::{ImportOffer, ImportRefused},
     request::AnyRequest,
-};
-use crate::groups::{
-    common::error::Refusal,
-    snapshot::{export_file::ExportHeader, format::CHUNK},
 };
 
 /// Largest report, in bytes: 64 KiB.
@@ -119,8 +119,10 @@ pub(super) mod with_floor {
 
 #[cfg(test)]
 mod tests {
+    use mosaik_base::wire;
+
     use super::*;
-    use crate::{groups::admin::request::ExportState, wire};
+    use crate::groups::admin::request::ExportState;
 
     fn exporting(floor: Option<u64>) -> ExportStart {
         let header = ExportHeader {
@@ -130,6 +132,7 @@ mod tests {
             layout: [0xff; 32],
             length: u64::MAX,
             floor,
+            non_exhaustive: (),
         };
         ExportStart {
             header,

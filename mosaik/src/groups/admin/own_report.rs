@@ -1,18 +1,19 @@
 //! This node's part of a group's report.
 
-use super::report::{Conditions, MemberReport, MemberRole, Place};
-use crate::{
-    groups::{
-        common::{
-            problem::{GroupProblem, Incomplete},
-            status::{GroupStatus, Phase, TAKES_RESTORE},
-        },
-        member::peers::PeerTable,
-        supervisor::facts::{GroupFacts, lag},
-    },
+use mosaik_base::{
     id::{GroupId, MemberId, PeerNames},
     status::suggestion::shorten,
 };
+use mosaik_groups::{
+    common::{
+        problem::{GroupProblem, Incomplete},
+        status::{GroupStatus, Phase, TAKES_RESTORE},
+    },
+    member::peers::PeerTable,
+    supervisor::facts::{GroupFacts, lag},
+};
+
+use super::report::{Conditions, MemberReport, MemberRole, Place};
 
 /// Maximum number of members in a report.
 const MAX_MEMBERS: usize = 64;
@@ -165,15 +166,11 @@ fn notes(status: &GroupStatus) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use mosaik_base::{id::SecretKey, wire};
+    use mosaik_groups::common::{error::Refusal, status::PeerRefusal};
+
     use super::*;
-    use crate::{
-        groups::{
-            admin::message::MAX_REPORT,
-            common::{error::Refusal, status::PeerRefusal},
-        },
-        id::SecretKey,
-        wire,
-    };
+    use crate::groups::admin::message::MAX_REPORT;
 
     #[test]
     fn report_notes_are_bounded() {

@@ -5,27 +5,29 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
+use mosaik_base::{
+    error_text::{ErrorText, error_text},
+    rt, wire,
+};
+use mosaik_groups::{
+    machine::{
+        recorder::Standing,
+        recording::{Frame, Logged, Position, Start, Types},
+        unsealed,
+    },
+    member::{local_member::LocalMember, replica::Replica},
+    proto::{log_id::LogId, seal::Point},
+    schema::Selection,
+    snapshot::format::CHECK_LEN,
+};
+use mosaik_net::{
+    declare::Described,
+    transport::{CloseCode, LinkError},
+};
+
 use super::{
     request::{Opens, ReadLog},
     transfer::{STALL_TIMEOUT, Transfer},
-};
-use crate::{
-    declare::Described,
-    error_text::{ErrorText, error_text},
-    groups::{
-        machine::{
-            recorder::Standing,
-            recording::{Frame, Logged, Position, Start, Types},
-            unsealed,
-        },
-        member::{local_member::LocalMember, replica::Replica},
-        proto::{log_id::LogId, seal::Point},
-        schema::Selection,
-        snapshot::format::CHECK_LEN,
-    },
-    rt,
-    transport::{CloseCode, LinkError},
-    wire,
 };
 
 /// The approximate size of a page of entries: 256 KiB.

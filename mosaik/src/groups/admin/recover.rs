@@ -2,20 +2,19 @@
 
 use std::time::Duration;
 
+use mosaik_base::id::{GroupId, PeerId};
+use mosaik_groups::{
+    client::charter_requests::RECOVERY,
+    common::error::{RecoverError, Refusal},
+    member::{local_member::LocalMember, peers::PeerTable},
+};
+
 use super::{
     ask::{TIMEOUT, Unanswered},
     client::AskError,
     request::{Order, Recover},
 };
-use crate::{
-    groups::{
-        Groups,
-        client::charter_requests::RECOVERY,
-        common::error::{RecoverError, Refusal},
-        member::{local_member::LocalMember, peers::PeerTable},
-    },
-    id::{GroupId, PeerId},
-};
+use crate::groups::Groups;
 
 /// Why a request to recover failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

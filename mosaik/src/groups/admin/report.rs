@@ -3,13 +3,13 @@
 use std::{collections::BTreeSet, fmt};
 
 use data_encoding::HEXLOWER;
-use serde::{Deserialize, Serialize};
-
-use super::ask::Unanswered;
-use crate::{
+use mosaik_base::{
     id::{GroupId, PeerId, PeerNames},
     status::{suggest, text::escaped},
 };
+use serde::{Deserialize, Serialize};
+
+use super::ask::Unanswered;
 
 /// The status of a group as its members report it, returned by
 /// [`Groups::report`](crate::Groups::report).

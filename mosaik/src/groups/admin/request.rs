@@ -6,6 +6,13 @@
 use std::{fmt, time::Duration};
 
 use bytes::Bytes;
+use mosaik_base::{error_text::ErrorText, id::PeerId};
+use mosaik_groups::{
+    client::charter_requests::CharterRequest,
+    common::error::{CharterError, RecoverError},
+    machine::recording::Position,
+    member::{comparison::Verified, local_member::LocalMember, peers::PeerTable},
+};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
@@ -13,16 +20,6 @@ use super::{
     message::{ExportStart, LastImport, LogStart, MAX_CHUNK_FRAME},
     steer,
     upgrade_order::Upgrade,
-};
-use crate::{
-    error_text::ErrorText,
-    groups::{
-        client::charter_requests::CharterRequest,
-        common::error::{CharterError, RecoverError},
-        machine::recording::Position,
-        member::{comparison::Verified, local_member::LocalMember, peers::PeerTable},
-    },
-    id::PeerId,
 };
 
 /// A request of an operator. Both sides take the response's type from here, so they cannot disagree about it.

@@ -3,6 +3,20 @@
 use std::fmt;
 
 use data_encoding::HEXLOWER;
+use mosaik_base::{
+    error_text::ErrorText,
+    id::{GroupId, PeerId},
+    rt::{self, join_all},
+    status::suggest,
+};
+use mosaik_groups::{
+    common::error::Refusal,
+    member::{early_values, peers::PeerConnection, schema_status::SchemaStatus},
+    proto::upgrade::Wait,
+    schema::{Count, EarlyValues, FIRST_REVISION, GroupSchema},
+};
+#[cfg(feature = "cli")]
+use mosaik_groups::{member::schema_status::RunningTypes, message::peer::Header};
 use tracing::{debug, warn};
 
 use super::{
@@ -12,22 +26,7 @@ use super::{
     request::UpgradeSchema,
     upgrade_order::Upgrade,
 };
-use crate::{
-    error_text::ErrorText,
-    groups::{
-        Groups,
-        common::error::Refusal,
-        member::{early_values, peers::PeerConnection, schema_status::SchemaStatus},
-        proto::upgrade::Wait,
-        schema::{Count, EarlyValues, FIRST_REVISION, GroupSchema},
-    },
-    id::{GroupId, PeerId},
-    rt::{self, join_all},
-    status::suggest,
-};
-
-#[cfg(feature = "cli")]
-use crate::groups::{member::schema_status::RunningTypes, message::peer::Header};
+use crate::groups::Groups;
 
 /// The schema that a group writes, and the state of the switch to the next schema.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,6 +3,20 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
+use mosaik_base::id::GroupId;
+use mosaik_groups::{
+    common::{error::Refusal, keys::GroupKeys, options},
+    member::{
+        local_member::LocalMember,
+        peers::{PeerConnection, PeerTable},
+        stopped::Stopped,
+    },
+    message::{client::End, peer::Header},
+};
+use mosaik_net::{
+    tickets::{NotAdmitted, RequiredTickets},
+    transport::{CloseCode, Halves, Link, LinkError, refuse, within},
+};
 use tokio::sync::SemaphorePermit;
 use tracing::warn;
 
@@ -15,20 +29,6 @@ use super::{
     request::{AnyRequest, Delete, Order, Steer},
     steer::{self, NO_GROUP, Requester},
     timers,
-};
-use crate::{
-    groups::{
-        common::{error::Refusal, keys::GroupKeys, options},
-        member::{
-            local_member::LocalMember,
-            peers::{PeerConnection, PeerTable},
-            stopped::Stopped,
-        },
-        message::{client::End, peer::Header},
-    },
-    id::GroupId,
-    tickets::{NotAdmitted, RequiredTickets},
-    transport::{CloseCode, Halves, Link, LinkError, refuse, within},
 };
 
 /// Time limit for an operator to send its request.

@@ -5,18 +5,17 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use mosaik_base::{rt, wire};
+use mosaik_groups::{
+    member::local_member::LocalMember, proto::timers::Timers, snapshot::format::CHUNK,
+};
+use mosaik_net::transport::LinkError;
 use serde::{Deserialize, Serialize};
 
 use super::{
     incoming::Incoming,
     message::Rejection,
     request::{ListTimers, Opens},
-};
-use crate::{
-    groups::{member::local_member::LocalMember, proto::timers::Timers, snapshot::format::CHUNK},
-    rt,
-    transport::LinkError,
-    wire,
 };
 
 /// The pending timers of one replica.
@@ -67,17 +66,17 @@ mod operator {
     use std::time::Duration;
 
     use anyhow::ensure;
-
-    use super::{ListTimers, TimerList};
-    use crate::{
+    use mosaik_base::{
         compact::Order as _,
-        groups::{
-            Groups,
-            admin::{ask::Unanswered, client::AskError},
-            machine::timers::key_text,
-        },
         id::{GroupId, PeerId},
         rt, wire,
+    };
+    use mosaik_groups::machine::timers::key_text;
+
+    use super::{ListTimers, TimerList};
+    use crate::groups::{
+        Groups,
+        admin::{ask::Unanswered, client::AskError},
     };
 
     /// The largest encoded list, in bytes.

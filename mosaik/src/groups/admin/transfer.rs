@@ -5,12 +5,9 @@
 
 use std::time::Duration;
 
+use mosaik_groups::member::peers::PeerConnection;
+use mosaik_net::transport::{Halves, Link, LinkError, within};
 use serde::{Serialize, de::DeserializeOwned};
-
-use crate::{
-    groups::member::peers::PeerConnection,
-    transport::{Halves, Link, LinkError, within},
-};
 
 /// How long either side waits for the other to take or send a frame.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(30);

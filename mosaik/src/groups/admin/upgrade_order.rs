@@ -2,20 +2,20 @@
 
 use std::time::Duration;
 
+use mosaik_base::{
+    error_text::{ErrorText, error_text},
+    rt::{self, join_all},
+    status::suggest,
+};
+use mosaik_groups::{
+    member::{local_member::LocalMember, peers::PeerTable, schema_status::SchemaStatus},
+    proto::upgrade::Wait,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{
     ask::TIMEOUT,
     request::{Order, UpgradeSchema},
-};
-use crate::{
-    error_text::{ErrorText, error_text},
-    groups::{
-        member::{local_member::LocalMember, peers::PeerTable, schema_status::SchemaStatus},
-        proto::upgrade::Wait,
-    },
-    rt::{self, join_all},
-    status::suggest,
 };
 
 /// Time limit for an order. The switch converts the whole state twice.

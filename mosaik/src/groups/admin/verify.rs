@@ -2,21 +2,22 @@
 
 use std::time::Duration;
 
+use mosaik_base::{
+    compact::Order as _,
+    error_text::ErrorText,
+    id::{GroupId, PeerId},
+    rt,
+};
+use mosaik_groups::{
+    common::error::Refusal,
+    member::{local_member::LocalMember, peers::PeerTable},
+};
+
 use super::{
     report::{MemberRole, ReportError},
     request::{Order, Repair, Verify},
 };
-use crate::{
-    compact::Order as _,
-    error_text::ErrorText,
-    groups::{
-        api::handle::Groups,
-        common::error::Refusal,
-        member::{local_member::LocalMember, peers::PeerTable},
-    },
-    id::{GroupId, PeerId},
-    rt,
-};
+use crate::groups::api::handle::Groups;
 
 /// Time limit for one member to compare the states, or to copy a state.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(600);

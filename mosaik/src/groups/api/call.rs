@@ -4,6 +4,8 @@ use std::{fmt, marker::PhantomData};
 
 use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
+use mosaik_base::wire::{Encodable, Rules};
+use mosaik_groups::machine::MAX_COMMANDS;
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
@@ -11,10 +13,7 @@ use super::{
     group::Group,
     group_client::GroupClient,
 };
-use crate::{
-    groups::{GroupError, machine::MAX_COMMANDS},
-    wire::{Encodable, Rules},
-};
+use crate::groups::GroupError;
 
 /// The bytes that are reserved for an encoded call, so that a short call never reallocates.
 const SHORT_CALL: usize = 56;

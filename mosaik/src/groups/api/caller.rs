@@ -11,35 +11,35 @@ use std::{
 
 use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
-use serde::de::DeserializeOwned;
-
-use super::finish::{Finish, Finisher};
-use crate::{
-    groups::{
-        client::{
-            local_group::LocalGroup,
-            pending_command::{PendingCommand, check_len},
-            session::ClientSession,
-            with_cursor,
-        },
-        common::{
-            error::{GroupError, Refusal, Unavailable},
-            pending::Pending,
-            principal::Principal,
-            status::GroupStatus,
-        },
-        leader::permit::Permit,
-        machine::{MAX_COMMANDS, StateMachine, lost_event, write_checked},
-        message::client::Unanswered,
-        proto::founding::charter::CharterId,
-        remote::Connected,
-    },
+use mosaik_base::{
     metrics,
     rt::{self, Instant, PATIENCE},
     status::{Tally, Timing, Verdict},
     trace::{RpcSpan, TraceContext},
     wire::{self, DecodeError, Encodable, Rules, Unwritable},
 };
+use mosaik_groups::{
+    client::{
+        local_group::LocalGroup,
+        pending_command::{PendingCommand, check_len},
+        session::ClientSession,
+        with_cursor,
+    },
+    common::{
+        error::{GroupError, Refusal, Unavailable},
+        pending::Pending,
+        principal::Principal,
+        status::GroupStatus,
+    },
+    leader::permit::Permit,
+    machine::{MAX_COMMANDS, StateMachine, lost_event, write_checked},
+    message::client::Unanswered,
+    proto::founding::charter::CharterId,
+    remote::Connected,
+};
+use serde::de::DeserializeOwned;
+
+use super::finish::{Finish, Finisher};
 
 /// Sends the commands or the query of one call.
 #[derive(Clone)]
@@ -552,12 +552,13 @@ mod tests {
 
     use std::assert_matches;
 
-    use super::*;
-    use crate::{
-        groups::common::status::Phase,
+    use mosaik_base::{
         id::{MemberId, PeerId},
         rt::Tasks,
     };
+    use mosaik_groups::common::status::Phase;
+
+    use super::*;
 
     /// Maximum number of commands in flight.
     const ROOM: usize = 2048;

@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
-use super::group::Version;
-use crate::{
-    groups::{
-        client::local_group::LocalGroup,
-        common::status::{GroupStatus, Phase},
-        remote::Connected,
-    },
+use mosaik_base::{
     id::PeerId,
-    mesh::condition::{Wait, Watched, condition_methods},
     rt::{Tasks, watch::Closed},
 };
+use mosaik_groups::{
+    client::local_group::LocalGroup,
+    common::status::{GroupStatus, Phase},
+    common::version::Version,
+    remote::Connected,
+};
+use mosaik_net::mesh::condition::{Wait, Watched, condition_methods};
 
 /// Builds conditions on the state of a group. Returned by the `when()` method of a handle.
 ///
@@ -162,7 +162,7 @@ states! {
 
 /// One of the states that have to hold.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Requirement {
+pub enum Requirement {
     Online(bool),
     Leader,
     LeaderIs(PeerId),
@@ -233,9 +233,9 @@ impl Watched for When {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt as _;
+    use mosaik_base::id::MemberId;
 
     use super::*;
-    use crate::id::MemberId;
 
     fn peer(n: u8) -> PeerId {
         PeerId::from_bytes([n; 32])
@@ -279,7 +279,7 @@ mod tests {
         let when = When::new(shared.clone(), None);
         let online = when.online();
         let offline = when.offline();
-        shared.end(crate::groups::client::local_group::CloseReason::Closed);
+        shared.end(mosaik_groups::client::local_group::CloseReason::Closed);
         assert!(online.now_or_never().is_none());
         assert!(offline.now_or_never().is_some());
     }

@@ -2,15 +2,14 @@
 
 use std::{marker::PhantomData, ops::RangeInclusive, sync::LazyLock};
 
-use super::handle::{GroupBuilder, Groups};
-use crate::{
-    declare::{self, Declaration, GroupDecl},
-    groups::{
-        Options,
-        common::{error::Refusal, options::PerCheck},
-        machine::{Application, Interface, Previous, layer::Layer},
-    },
+use mosaik_groups::{
+    common::{error::Refusal, options::PerCheck},
+    machine::{Application, Interface, Previous, layer::Layer},
 };
+use mosaik_net::declare::{self, Declaration, GroupDecl};
+
+use super::handle::{GroupBuilder, Groups};
+use crate::groups::Options;
 
 /// A type with `#[mosaik::group]`.
 #[diagnostic::on_unimplemented(

@@ -1,6 +1,6 @@
 //! Decodes the outputs of a call for code that does not know their type.
 
-use crate::groups::common::{
+use mosaik_groups::common::{
     error::GroupError,
     pending::{ErasedResult, erase},
 };

@@ -17,33 +17,34 @@ use futures::{
     future::BoxFuture,
     stream::{self, BoxStream, Fuse, FusedStream},
 };
+use mosaik_base::{
+    error_text::ErrorText,
+    rt,
+    schema::{Plan, Schema},
+    wire,
+};
+use mosaik_groups::{
+    client::{
+        pages::{FOLLOW_FROM, next_page},
+        session::ClientSession,
+        with_cursor,
+    },
+    common::error::{GroupError, Unsupported},
+    common::version::Version,
+    message::client::Unanswered,
+    proto::{
+        cursor::Cursor,
+        journal::{Emitted, Page, each_event},
+    },
+    remote::{Detour, Dialer},
+};
 use serde::de::DeserializeOwned;
 
 use super::{
     caller::{Caller, decode_all},
     condition::When,
-    group::{Group, Version},
+    group::Group,
     group_client::GroupClient,
-};
-use crate::{
-    error_text::ErrorText,
-    groups::{
-        client::{
-            pages::{FOLLOW_FROM, next_page},
-            session::ClientSession,
-            with_cursor,
-        },
-        common::error::{GroupError, Unsupported},
-        message::client::Unanswered,
-        proto::{
-            cursor::Cursor,
-            journal::{Emitted, Page, each_event},
-        },
-        remote::{Detour, Dialer},
-    },
-    rt,
-    schema::{Plan, Schema},
-    wire,
 };
 
 /// A state whose commands emit events. `#[mosaik::group(event = …)]` implements this trait.
@@ -82,22 +83,6 @@ pub enum Followed<E> {
 }
 
 const ONE_QUERY: &str = "`with_cursor` takes exactly one query of its own group";
-
-impl Cursor {
-    /// The version within the cursor's charter.
-    pub fn version(&self) -> Version {
-        Version(self.after)
-    }
-
-    /// Makes a cursor from a version alone, for a reader that has saved only the version. Save cursors from then on.
-    ///
-    /// Versions start again when the group forms a new cluster, and this cursor cannot tell. So
-    /// [`follow_from`](Group::follow_from) may then skip the new cluster's first events, and resets only if the version is
-    /// beyond the end of the log. A collection's `changes_from` always begins with a reset.
-    pub fn from_version(version: Version) -> Self {
-        Self::bare(version.0)
-    }
-}
 
 impl<M: Emits> Group<M> {
     /// Streams the events after `cursor`, in log order and without duplicates.
@@ -426,6 +411,7 @@ impl Reading {
                         command: "follow".into(),
                         peer,
                         schema: None,
+                        non_exhaustive: (),
                     })));
                 }
                 Ok(Err(Unanswered::Panicked(why) | Unanswered::Encoding(why))) => {

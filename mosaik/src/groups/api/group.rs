@@ -2,49 +2,27 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use serde::{Deserialize, Serialize};
-
-use super::{caller::Caller, condition::When, read::ReadPoint, transfer};
-use crate::{
-    groups::{
-        client::{local_group::LocalGroup, route::LeaderRoute},
-        common::{
-            error::{GroupError, RecoverError, TransferError},
-            event::Events,
-            explanation::GroupExplanation,
-            options::Preference,
-        },
-        leader::permit::Permit,
-        machine::{Application, Local, StateMachine},
-        remote::Dialer,
-        supervisor::{explanation, node::JoinedGroup},
-    },
+use mosaik_base::{
     id::{GroupId, PeerId},
     rt::{self, Tasks},
     wire::Rules,
 };
+use mosaik_groups::common::version::Version;
+use mosaik_groups::{
+    client::{local_group::LocalGroup, route::LeaderRoute},
+    common::{
+        error::{GroupError, RecoverError, TransferError},
+        event::Events,
+        explanation::GroupExplanation,
+        options::Preference,
+    },
+    leader::permit::Permit,
+    machine::{Application, Local, StateMachine},
+    remote::Dialer,
+    supervisor::{explanation, node::JoinedGroup},
+};
 
-/// A version of a group's state: the index of the last applied log entry. Within one charter, a
-/// version means the same on every node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Version(pub(crate) u64);
-
-impl Version {
-    /// The version before the first command.
-    pub const ZERO: Self = Self(0);
-}
-
-impl From<Version> for u64 {
-    fn from(version: Version) -> Self {
-        version.0
-    }
-}
-
-impl fmt::Display for Version {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.0)
-    }
-}
+use super::{caller::Caller, condition::When, read::ReadPoint, transfer};
 
 /// A handle to the local member of a group and its state.
 ///
@@ -241,7 +219,7 @@ impl<M: Default> Group<M> {
     #[doc(hidden)]
     #[track_caller]
     pub fn query_local<R>(&self, query: impl FnOnce(&M) -> R) -> R {
-        self.joined.assert_loaded();
+        assert_loaded(&self.joined);
         self.look(query)
     }
 
@@ -584,14 +562,12 @@ impl<M> Group<M> {
     }
 }
 
-impl JoinedGroup {
-    /// Guards a direct read, which can neither wait nor return an error.
-    #[inline]
-    #[track_caller]
-    pub(crate) fn assert_loaded(&self) {
-        if !self.shared.is_loaded() {
-            not_loaded(&self.shared);
-        }
+/// Guards a direct read, which can neither wait nor return an error.
+#[inline]
+#[track_caller]
+pub(crate) fn assert_loaded(group: &JoinedGroup) {
+    if !group.shared.is_loaded() {
+        not_loaded(&group.shared);
     }
 }
 
@@ -633,7 +609,7 @@ pub(crate) fn members(shared: &LocalGroup) -> Vec<Member> {
         return Vec::new();
     };
     let members = membership.members();
-    let member = |member: &crate::id::MemberId| Member {
+    let member = |member: &mosaik_base::id::MemberId| Member {
         peer: member.peer,
         voter: membership.votes(member),
         leader: status.leader == Some(*member),

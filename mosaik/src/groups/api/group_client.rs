@@ -5,19 +5,18 @@ pub(crate) mod dynamic;
 use std::{fmt, marker::PhantomData};
 
 use bytes::Bytes;
+use mosaik_base::id::{GroupId, PeerId};
+use mosaik_groups::{
+    common::version::Version,
+    common::{error::GroupError, event::Events, explanation::GroupExplanation},
+    machine::StateMachine,
+    supervisor::explanation,
+};
 
 use super::{
     caller::{Caller, append},
     condition::When,
-    group::{Member, Version, members},
-};
-use crate::{
-    groups::{
-        common::{error::GroupError, event::Events, explanation::GroupExplanation},
-        machine::StateMachine,
-        supervisor::explanation,
-    },
-    id::{GroupId, PeerId},
+    group::{Member, members},
 };
 
 /// A client of a group, without a replica.

@@ -8,39 +8,41 @@ use std::{
     time::Duration,
 };
 
+use mosaik_base::{
+    id::{GroupId, PeerId},
+    rt::{self, lock, watch},
+};
+use mosaik_groups::{
+    client::local_group::LocalGroup,
+    common::{
+        error::Refusal,
+        options::{Durability, Options, ResolvedOptions},
+    },
+    machine::{Application, Machine, Program, ProgramType, StateMachine, StateType},
+    member::{driver::Stop, peers::PeerTable},
+    remote::{Connected, Purpose},
+    schema::{GroupTypes, Selector},
+    storage::aside,
+    supervisor::{
+        facts::NodeFacts,
+        member_task::{MemberTask, check_new_name},
+        node::{Config, JoinedGroup, Node, Placement, Side},
+        stored,
+    },
+};
+use mosaik_net::{
+    declare::Draft,
+    mesh::Mesh,
+    transport::{Connection, tcp::TcpCarrier},
+};
 use tokio::sync::mpsc;
 use tracing::warn;
 
 use super::{
     caller::Caller, condition::When, group::Group, group_client::GroupClient, lead::LeadTask,
-    listing::Listing,
+    listing::Listing, setters::setters,
 };
-use crate::{
-    declare::Draft,
-    groups::{
-        admin,
-        client::local_group::LocalGroup,
-        common::{
-            error::Refusal,
-            options::{Durability, Options, ResolvedOptions, setters},
-        },
-        machine::{Application, Machine, Program, ProgramType, StateMachine, StateType},
-        member::{driver::Stop, peers::PeerTable},
-        remote::{Connected, Purpose},
-        schema::{GroupTypes, Selector},
-        storage::aside,
-        supervisor::{
-            facts::NodeFacts,
-            member_task::{MemberTask, check_new_name},
-            node::{Config, JoinedGroup, Node, Placement, Side},
-            stored,
-        },
-    },
-    id::{GroupId, PeerId},
-    mesh::Mesh,
-    rt::{self, lock, watch},
-    transport::{Connection, tcp::TcpCarrier},
-};
+use crate::groups::admin;
 
 /// The groups of a node, returned by [`Network::groups`](crate::Network::groups).
 ///
@@ -171,9 +173,8 @@ impl Groups {
             types: GroupTypes::of(group.program().schemas()),
             is_placed: group.placer().is_some(),
             has_data_dir: Some(self.data_dir().is_some()),
-            options: options.map(|options| Options {
-                founders: options.founders.or(Some(self.inner.config.founders)),
-                ..options.clone()
+            options: options.map(|options| {
+                options.with(|own| own.founders = own.founders.or(Some(self.inner.config.founders)))
             }),
         };
         let clients = self.inner.clients();
@@ -359,10 +360,7 @@ impl Groups {
         let (program, _) = self.resolve(
             of.program,
             name,
-            Options {
-                voters,
-                ..options.clone()
-            },
+            options.with(|own| own.voters = voters),
             true,
         )?;
         LeadTask::all(of, &self.inner.config.resources)?;
@@ -391,19 +389,13 @@ impl Groups {
     fn client(&self, of: &ProgramType, name: &str, options: &Options) -> Caller {
         let timeout = options.command_timeout;
         // Durability concerns only the members.
-        let options = Options {
-            durable: Durability::IfPossible,
-            ..options.clone()
-        };
+        let options = options.with(|own| own.durable = Durability::IfPossible);
         // The layer that places a group keeps its clients itself.
         let purpose = (!options.is_placed.0).then(|| Purpose {
             group: GroupId::from_name(name),
             program: of.id,
             // Each handle has its own timeout.
-            options: Options {
-                command_timeout: Duration::ZERO,
-                ..options.clone()
-            },
+            options: options.with(|own| own.command_timeout = Duration::ZERO),
         });
         if let Some(kept) = purpose
             .as_ref()

@@ -4,22 +4,23 @@
 
 use std::{any::Any, io, sync::Arc};
 
-use super::handle::Groups;
-use crate::{
+use mosaik_base::{
     error_text::ErrorText,
-    groups::{
-        client::local_group::LocalGroup,
-        machine::QueryError,
-        member::driver::{ExpiringState, expiring_states},
-        supervisor::{
-            erasure::Eraser,
-            node::{Placement, Side},
-            stored,
-        },
-    },
     id::GroupId,
     rt::{self, lock},
 };
+use mosaik_groups::{
+    client::local_group::LocalGroup,
+    machine::QueryError,
+    member::driver::{ExpiringState, expiring_states},
+    supervisor::{
+        erasure::Eraser,
+        node::{Placement, Side},
+        stored,
+    },
+};
+
+use super::handle::Groups;
 
 impl Groups {
     pub(crate) fn default_founders(&self) -> usize {

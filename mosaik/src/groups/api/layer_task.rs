@@ -9,16 +9,17 @@ use std::{
 };
 
 use futures::{FutureExt as _, future::BoxFuture};
-use tokio::sync::RwLock;
-
-use super::group::Group;
-use crate::groups::{
+use mosaik_groups::{
     client::{route::LeaderRoute, session::current_route},
     common::error::Refusal,
     machine::{StateType, layer::Look},
     schema::Runs,
-    supervisor::{resources::Resources, turn::Hold},
+    supervisor::resources::Resources,
 };
+use tokio::sync::RwLock;
+
+use super::group::Group;
+use crate::groups::api::turn::Hold;
 
 type Body = dyn Fn(Group<()>, Hold, Resources, Arc<Look>) -> BoxFuture<'static, ()> + Send + Sync;
 

@@ -9,24 +9,20 @@ use std::{
 };
 
 use futures::{FutureExt as _, future::BoxFuture};
+use mosaik_groups::{
+    common::error::Refusal,
+    machine::{Application, StateMachine, StateType},
+    proto::cursor::Cursor,
+    supervisor::{control::TaskControl, node::JoinedGroup, resources::Resources},
+};
 
 use super::{
     follow::{Emits, Follower},
     group::Group,
     layer_task::{Scheduled, unerase},
     transfer,
-};
-use crate::groups::{
-    common::error::Refusal,
-    machine::{Application, StateMachine, StateType},
-    proto::cursor::Cursor,
-    supervisor::{
-        control::TaskControl,
-        node::JoinedGroup,
-        resources::Resources,
-        turn::{Hold, Turn},
-        turn_task::{Body, Supervised, TurnTask},
-    },
+    turn::{Hold, Turn},
+    turn_task::{Body, Supervised, TurnTask},
 };
 
 /// The argument of a leader task: a handle of the group that works only during this turn as its leader.

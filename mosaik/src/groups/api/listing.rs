@@ -1,12 +1,10 @@
 //! Describes a group for a file of schemas.
 
-use crate::{
-    error_text::{ErrorText, error_text},
-    groups::{
-        common::options::Options,
-        machine::{Application, Program, ProgramType, StateType},
-        schema::GroupTypes,
-    },
+use mosaik_base::error_text::{ErrorText, error_text};
+use mosaik_groups::{
+    common::options::Options,
+    machine::{Application, Program, ProgramType, StateType},
+    schema::GroupTypes,
 };
 
 /// The name, the types and the options of one group.

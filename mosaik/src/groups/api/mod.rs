@@ -17,5 +17,8 @@ pub(crate) mod lead;
 pub(crate) mod listing;
 pub(super) mod outage;
 mod read;
+pub(crate) mod setters;
 pub(crate) mod solo;
 pub(super) mod transfer;
+pub(crate) mod turn;
+pub(crate) mod turn_task;

@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
+use mosaik_base::rt::{self, lock};
 use tracing::info;
 
 use super::{group::Group, handle::Groups};
-use crate::rt::{self, lock};
 
 /// How long no outside call begins while the lead may move.
 pub(crate) const HAND_OVER: Duration = Duration::from_secs(1);

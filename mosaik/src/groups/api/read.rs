@@ -3,18 +3,16 @@
 use std::{sync::MutexGuard, time::Duration};
 
 use futures::future::BoxFuture;
+use mosaik_base::rt;
+use mosaik_groups::{
+    client::with_cursor,
+    common::error::{GroupError, Unavailable},
+    machine::Local,
+    proto::{cursor::Cursor, journal::Journal},
+    supervisor::node::JoinedGroup,
+};
 
 use super::caller::Caller;
-use crate::{
-    groups::{
-        client::with_cursor,
-        common::error::{GroupError, Unavailable},
-        machine::Local,
-        proto::{cursor::Cursor, journal::Journal},
-        supervisor::node::JoinedGroup,
-    },
-    rt,
-};
 
 /// Polling interval while the state is being restored.
 const POLL: Duration = Duration::from_millis(2);

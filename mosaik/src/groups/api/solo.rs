@@ -5,26 +5,27 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, Weak},
 };
 
-use super::group::Group;
-use crate::{
+use mosaik_base::{
     compact::VecMap,
     error_text::ErrorText,
-    groups::{
-        client::local_group::{LocalGroup, Setup},
-        common::status::Phase,
-        machine::{
-            AnyLocal, Application, Machine, Program, StateType,
-            layer::{Layer, Look},
-            solo::{Inputs, LEADER, Machines, Solo, TERM},
-        },
-        member::driver::Stop,
-        proto::journal::{Bookmark, each_event},
-        schema::Runs,
-        supervisor::node::JoinedGroup,
-    },
     id::MemberId,
     rt::{Tasks, lock, watch},
 };
+use mosaik_groups::{
+    client::local_group::{LocalGroup, Setup},
+    common::status::Phase,
+    machine::{
+        AnyLocal, Application, Machine, Program, StateType,
+        layer::{Layer, Look},
+        solo::{Inputs, LEADER, Machines, Solo, TERM},
+    },
+    member::driver::Stop,
+    proto::journal::{Bookmark, each_event},
+    schema::Runs,
+    supervisor::node::JoinedGroup,
+};
+
+use super::group::Group;
 
 /// Solo groups by name, which share their inputs.
 pub(crate) struct SoloGroups {

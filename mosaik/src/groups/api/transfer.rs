@@ -3,17 +3,14 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
+use mosaik_base::{id::PeerId, rt};
+use mosaik_groups::{
+    client::{local_group::LocalGroup, route::LeaderRoute},
+    common::error::TransferError,
+};
 use tracing::{debug, info};
 
 use super::condition::When;
-use crate::{
-    groups::{
-        client::{local_group::LocalGroup, route::LeaderRoute},
-        common::error::TransferError,
-    },
-    id::PeerId,
-    rt,
-};
 
 /// Time limit for a leadership transfer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);

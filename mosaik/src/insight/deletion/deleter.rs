@@ -10,21 +10,23 @@ use std::{
 use anyhow::{Result, ensure};
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use mosaik_base::{
+    compact::{VecMap, VecSet},
+    error_text::{ErrorText, error_text},
+    id::{TOPIC_PREFIX, keyed, topic_folder},
+    rt::{self, fs, lock},
+    wire::{self, EncodeError},
+};
 use tokio::sync::{Mutex, oneshot};
 
 use super::proto::{Answer, Backlog, Holding, Request};
 use crate::{
-    compact::{VecMap, VecSet},
-    error_text::{ErrorText, error_text},
     groups::{
         Groups,
         facts::GroupFacts,
         layer::{Appraisal, Eraser, Erasure, Responder, StoredLog},
     },
-    id::{TOPIC_PREFIX, keyed, topic_folder},
     insight::{inventory::Inventory, node::Insight},
-    rt::{self, fs, lock},
-    wire::{self, EncodeError},
 };
 
 /// The kind of setting that an outbox with `to` adds to a schema.

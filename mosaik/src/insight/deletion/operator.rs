@@ -1,18 +1,18 @@
 //! The operator's side of a deletion.
 
 use anyhow::Context as _;
+use mosaik_base::{
+    id::{GroupId, PeerId},
+    rt, wire,
+};
+use mosaik_net::discovery::WATCHER;
 use tokio::sync::Semaphore;
 
 use super::{
     deleter::Deleter,
     proto::{self, Answer, DeleteError, Deletion, Holding, Poll, Request},
 };
-use crate::{
-    discovery::WATCHER,
-    groups::{Groups, Unanswered},
-    id::{GroupId, PeerId},
-    rt, wire,
-};
+use crate::groups::{Groups, Unanswered};
 
 /// The number of nodes that are asked at a time.
 const MAX_ASKING: usize = 128;
@@ -79,6 +79,8 @@ async fn poll(groups: &Groups, group: String) -> Poll {
                 }
                 poll.holdings.insert(peer, holding);
             }
+            // If such a node was a member with an earlier binary, the logs of the other members name it.
+            Err(error) if error.downcast_ref() == Some(&Unanswered::NoGroups) => {}
             // The node is silent, but its entry shows that it runs the group.
             Err(_)
                 if entry

@@ -2,15 +2,15 @@
 
 use std::{collections::BTreeSet, path::PathBuf};
 
-use serde::{Deserialize, Serialize};
-
-use crate::{
+use mosaik_base::{
     compact::VecMap,
     error_text::ErrorText,
-    groups::layer::{StoredLog, Unfinished},
     id::{PeerId, TOPIC_PREFIX, keyed},
     status::suggest,
 };
+use serde::{Deserialize, Serialize};
+
+use crate::groups::layer::{StoredLog, Unfinished};
 
 /// Marks the name of a plain group, if a durable topic or a keyed group has the same name.
 const PLAIN_PREFIX: &str = "group:";

@@ -1,12 +1,14 @@
 //! Selects the groups that the `explain()` of a node shows.
 
-use super::facts::AllGroups;
-use crate::{
+use mosaik_base::{
     compact::{Order as _, VecSet},
-    groups::GroupExplanation,
     id::PeerNames,
     status::KeyedNames,
 };
+
+use super::facts::AllGroups;
+use super::facts::family_of;
+use crate::groups::GroupExplanation;
 
 /// The most keys of one keyed group that are explained.
 const MAX_KEYS: usize = 5;
@@ -62,7 +64,7 @@ impl AllGroups {
             .joined
             .into_iter()
             .chain(clients)
-            .filter(|group| group.family().is_none() || shown.contains(&&group.name))
+            .filter(|group| family_of(group).is_none() || shown.contains(&&group.name))
             .map(|facts| facts.explain(peers.clone()).without_task_errors());
         (explained.collect(), summaries)
     }

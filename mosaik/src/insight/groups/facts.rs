@@ -2,16 +2,17 @@
 
 use std::sync::{Arc, Mutex};
 
-use super::key_ledger::KeyLedger;
-use crate::{
+use mosaik_base::{
     compact::Order as _,
-    groups::{
-        Groups,
-        facts::{GroupFacts, LocalGroup, NodeFacts},
-    },
     id::{GroupId, keyed},
     rt::lock,
     status::{CommandPanic, Problem},
+};
+
+use super::key_ledger::KeyLedger;
+use crate::groups::{
+    Groups,
+    facts::{GroupFacts, LocalGroup, NodeFacts},
 };
 
 /// Maximum number of panicking methods that a status lists.
@@ -66,14 +67,12 @@ impl AllGroups {
     }
 }
 
-impl GroupFacts {
-    /// The keyed group of a key.
-    pub(super) fn family(&self) -> Option<&str> {
-        // A plain group may be named like a key, but only a key is placed.
-        self.placed_for?;
-        let (family, _) = keyed::split(&self.name)?;
-        Some(family)
-    }
+/// The keyed group of a key.
+pub(super) fn family_of(group: &GroupFacts) -> Option<&str> {
+    // A plain group may be named like a key, but only a key is placed.
+    group.placed_for?;
+    let (family, _) = keyed::split(&group.name)?;
+    Some(family)
 }
 
 /// The facts about this node as a host of one keyed group.

@@ -2,13 +2,14 @@
 
 use std::sync::{Arc, atomic::Ordering::Acquire};
 
-use crate::{
+use mosaik_base::{
     compact::{VecMap, VecSet},
-    groups::facts::{CloseReason, LocalGroup},
     id::keyed,
     rt::{self, Instant, lock},
     status::Group,
 };
+
+use crate::groups::facts::{CloseReason, LocalGroup};
 
 #[derive(Debug)]
 pub(crate) struct KeyLedger {

@@ -5,18 +5,20 @@
 
 use std::time::Duration;
 
-use super::facts::{AllGroups, HostFacts};
-use crate::{
+use mosaik_base::{
     compact::VecMap,
-    groups::{
-        Unavailable,
-        facts::{GroupFacts, Phase},
-    },
     id::{GroupId, Sentence, keyed},
     rt::lock,
     status::{
         Alert, Code, Group, KeyedNames, Kind, Missing, Obstacle, Problem, Role, Subject, line_name,
     },
+};
+
+use super::facts::family_of;
+use super::facts::{AllGroups, HostFacts};
+use crate::groups::{
+    Unavailable,
+    facts::{GroupFacts, Phase},
 };
 
 /// For this long after the node's start, the catalog may lack the other hosts of a key.
@@ -69,7 +71,7 @@ impl AllGroups {
             .joined
             .iter()
             .chain(self.node.failed.iter().map(|(_, facts)| facts));
-        all.filter(|member| member.id == host.directory || member.family() == Some(&host.family))
+        all.filter(|member| member.id == host.directory || family_of(member) == Some(&host.family))
     }
 
     fn awaited_member(&self, host: &HostFacts) -> Option<String> {
@@ -161,7 +163,7 @@ impl AllGroups {
                 Missing::new(Obstacle::Other, key.then(problem.sentence()))
             });
             let has_no_disk = |member: &GroupFacts| {
-                member.family() == Some(family)
+                family_of(member) == Some(family)
                     && member.status.phase == Phase::Opening
                     && member.status.unavailable.is_some()
             };

@@ -3,14 +3,16 @@
 use std::sync::{Arc, Mutex};
 
 use futures::future::BoxFuture;
+use mosaik_base::{
+    id::{GroupId, GroupKind, PeerId, keyed},
+    rt::lock,
+};
+use mosaik_net::mesh::Mesh;
 
 use super::key_ledger::KeyLedger;
 use crate::{
     groups::{Placement, facts::LocalGroup, layer::Placer},
-    id::{GroupId, GroupKind, PeerId, keyed},
     insight::exchange::ask_inventory,
-    mesh::Mesh,
-    rt::lock,
 };
 
 #[derive(Debug)]

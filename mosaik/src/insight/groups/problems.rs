@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use crate::{
-    discovery::check_name,
-    groups::{
-        Unavailable,
-        facts::{
-            GroupFacts, GroupProblem, GroupStatus, MAX_SESSIONS, SnapshotFailure, TAKES_RESTORE,
-        },
-    },
+use mosaik_base::{
     id::Sentence,
     status::{Alert, Code, Group, Kind, Obstacle, Problem, Role, Subject, suggest, text::escaped},
+};
+use mosaik_net::discovery::check_name;
+
+use super::facts::family_of;
+use crate::groups::{
+    Unavailable,
+    facts::{GroupFacts, GroupProblem, GroupStatus, MAX_SESSIONS, SnapshotFailure, TAKES_RESTORE},
 };
 
 pub(super) const MEND_DISK: &str = "free or mend the disk, and the node rejoins by itself; replace the disk only if its groups work on other voters, or else keep its files, and recover from a surviving member or restore a backup";
@@ -346,7 +346,7 @@ fn slow_clone(group: &Subject, time: Duration) -> Option<Problem> {
 
 /// The directory of a keyed group reports this risk for all its keys.
 pub(super) fn optional_key(facts: &GroupFacts) -> Option<Problem> {
-    (facts.has_optional_proof && facts.family().is_none()).then(|| {
+    (facts.has_optional_proof && family_of(facts).is_none()).then(|| {
         Subject::new(Kind::Group, &facts.name).risk(
             Code::GroupOpen,
             "the group is open to nodes without its key",
@@ -441,8 +441,9 @@ pub(super) fn incidents(subject: &Subject, facts: &GroupFacts) -> Vec<Problem> {
 
 #[cfg(test)]
 mod tests {
+    use mosaik_base::status::Severity;
+
     use super::*;
-    use crate::status::Severity;
 
     #[test]
     fn filling_sessions_are_a_risk_and_then_a_fault() {

@@ -2,25 +2,27 @@
 
 use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
-use super::{
-    facts::{AllGroups, HostFacts},
-    problems::{self, MEND_DISK, Weight},
-};
-use crate::{
+use mosaik_base::{
     compact::VecMap,
-    groups::{
-        Refusal, Unavailable,
-        facts::{
-            CloseReason, GroupFacts, GroupProblem, GroupStatus, NO_ROOM, NodeFacts, PeerRefusal,
-            Phase, Side, SnapshotFailure, Unjoined, lag,
-        },
-        layer::Membership,
-    },
     id::{GroupId, MemberId, Sentence, keyed},
     status::{
         Alert, Code, Group, Kind, Missing, Obstacle, Problem, Role, Severity, Subject, Voter,
         suggest,
     },
+};
+
+use super::facts::family_of;
+use super::{
+    facts::{AllGroups, HostFacts},
+    problems::{self, MEND_DISK, Weight},
+};
+use crate::groups::{
+    Refusal, Unavailable,
+    facts::{
+        CloseReason, GroupFacts, GroupProblem, GroupStatus, NO_ROOM, NodeFacts, PeerRefusal, Phase,
+        Side, SnapshotFailure, Unjoined, lag,
+    },
+    layer::Membership,
 };
 
 /// Maximum number of groups without members that a status lists from the disk.
@@ -71,7 +73,7 @@ impl AllGroups {
             let risk = problems::optional_key(facts).filter(|risk| !report.problems.contains(risk));
             report.problems.extend(risk);
             // A key that no host announces may not exist. If it does, the directory's leader reports it.
-            if facts.family().is_none() || self.node.catalog.has_holder(facts.id) {
+            if family_of(facts).is_none() || self.node.catalog.has_holder(facts.id) {
                 report.add(facts, Side::Client, self.weight(facts));
             }
         }
@@ -92,7 +94,7 @@ impl AllGroups {
     }
 
     fn weight(&self, facts: &GroupFacts) -> Weight {
-        match facts.family() {
+        match family_of(facts) {
             Some(_) => Weight::Slight,
             None if self.hosts.iter().any(|host| host.directory == facts.id) => Weight::Auxiliary,
             None => Weight::Full,
@@ -236,7 +238,7 @@ impl Report {
         self.problems.extend(problems::of_program(&subject, facts));
         self.incidents.extend(problems::incidents(&subject, facts));
         match self.groups.get_mut(&group.name) {
-            _ if side == Side::Client && facts.family().is_some() => {}
+            _ if side == Side::Client && family_of(facts).is_some() => {}
             Some(known) => {
                 known.commands.add(&group.commands);
                 known.queries.add(&group.queries);
@@ -281,6 +283,7 @@ fn describe(facts: &GroupFacts, side: Side) -> Group {
             peer: member.peer,
             missing: status.problems.why_missing(member.peer).cloned(),
             behind: matched.map(|held| behind(Some(held))),
+            non_exhaustive: (),
         }
     };
     let membership = if position.is_some() {
@@ -335,6 +338,7 @@ fn describe(facts: &GroupFacts, side: Side) -> Group {
         queries: facts.queries.clone(),
         keys: None,
         is_key: is_key(facts),
+        non_exhaustive: (),
     }
 }
 
@@ -348,7 +352,7 @@ fn awaits_founders(status: &GroupStatus) -> bool {
 fn is_key(facts: &GroupFacts) -> Option<bool> {
     // Such a handle looks the same for a key and for a plain group.
     let is_unsure = facts.is_dynamic || matches!(facts.closed, Some(CloseReason::Refused(_)));
-    match facts.family() {
+    match family_of(facts) {
         Some(_) => Some(true),
         None if is_unsure => None,
         None => Some(false),

@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use mosaik_base::{id::PeerId, rt};
 use tracing::{debug, info};
 
 use super::shared::Host;
 use crate::{
     groups::MemberRole,
-    id::PeerId,
     keyed::{
         error::KeyError,
         proto::{
@@ -15,7 +15,6 @@ use crate::{
             directory::{Change, Directory, Entry},
         },
     },
-    rt,
 };
 
 const TICK: Duration = Duration::from_secs(1);

@@ -2,14 +2,14 @@
 
 use std::{io, time::Duration};
 
+use mosaik_base::{
+    compact::Order as _,
+    rt::{self, fs},
+};
 use tracing::{debug, info, warn};
 
 use super::shared::Host;
-use crate::{
-    compact::Order as _,
-    keyed::proto::{directory::Directory, retention::count_expired},
-    rt::{self, fs},
-};
+use crate::keyed::proto::{directory::Directory, retention::count_expired};
 
 /// The longest pause between two rounds.
 const INTERVAL: Duration = Duration::from_secs(60);

@@ -4,15 +4,17 @@
 //! retires by itself, once enough other members have caught up.
 
 use anyhow::{Context, ensure};
+use mosaik_base::{
+    compact::VecMap,
+    id::PeerId,
+    rt::{self, Instant},
+};
 
 use super::shared::{Host, is_evicted};
 use crate::{
-    compact::VecMap,
     groups::{Group, Member},
-    id::PeerId,
     keyed::proto::directory::{Entry, Step},
     operator::Reach,
-    rt::{self, Instant},
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

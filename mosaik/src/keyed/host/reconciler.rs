@@ -4,6 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use futures::future::OptionFuture;
+use mosaik_base::{
+    id::GroupKind,
+    rt::{self, Backoff, Instant, lock},
+};
 use tracing::{Instrument, Span, debug, info, info_span, warn};
 
 use super::{
@@ -15,13 +19,11 @@ use crate::{
         Durability, Group, Refusal,
         layer::{Exit, Gate, Relation},
     },
-    id::GroupKind,
     keyed::proto::{
         directory::{Directory, Step},
         duty::{Duty, Export, Record, Stage, duty},
     },
     operator::Patience,
-    rt::{self, Backoff, Instant, lock},
 };
 
 /// The pause while a duty waits for other nodes, or fails.

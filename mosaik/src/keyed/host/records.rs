@@ -5,12 +5,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{
+use mosaik_base::{
     id::keyed::{RECORD, record_path, records_dir},
-    keyed::proto::duty::Record,
     rt::{self, fs},
     wire,
 };
+
+use crate::keyed::proto::duty::Record;
 
 #[derive(Clone, Debug)]
 pub(super) struct Records(PathBuf);

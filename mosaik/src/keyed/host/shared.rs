@@ -9,21 +9,26 @@ use std::{
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use mosaik_base::{
+    compact::VecMap,
+    error_text::ErrorText,
+    id::{
+        GroupId, PeerId, Sentence,
+        keyed::{MAX_HOSTED, directory_name},
+    },
+    rt::{self, lock, watch},
+    status::{self, Alert, Code, Problem, Severity, Subject, line_name, suggest},
+    wire::{self, EncodeError},
+};
+use mosaik_net::discovery;
 use tokio::sync::Notify;
 
 use super::records::Records;
 use crate::{
-    compact::VecMap,
-    discovery,
-    error_text::ErrorText,
     groups::{
         Group, Groups, Options, Refusal,
         facts::LocalGroup,
         layer::{Caller, Placed, Responder, Selector},
-    },
-    id::{
-        GroupId, PeerId, Sentence,
-        keyed::{MAX_HOSTED, directory_name},
     },
     insight::KeyHost,
     keyed::{
@@ -36,9 +41,6 @@ use crate::{
     },
     operator::Reach,
     outbox::{self, FinalLink, HostRequest, Inquiry, KeyRecord, LinkId, Positions, Undelivered},
-    rt::{self, lock, watch},
-    status::{self, Alert, Code, Problem, Severity, Subject, line_name, suggest},
-    wire::{self, EncodeError},
 };
 
 /// The catalog can list a killed host for this long.

@@ -7,6 +7,12 @@ use std::{
 };
 
 use futures::future::join_all;
+use mosaik_base::{
+    compact::VecMap,
+    id::{GroupKind, keyed},
+    rt::{self, Instant, fs, lock, watch},
+    status::{Code, Problem, suggest},
+};
 use tracing::{debug, warn};
 
 use super::{
@@ -16,12 +22,10 @@ use super::{
     shared::{Host, Kind},
 };
 use crate::{
-    compact::VecMap,
     groups::{
         Durability, Refusal,
         layer::{Relation, Selector},
     },
-    id::{GroupKind, keyed},
     insight::KeyHost,
     keyed::{
         access::Access,
@@ -32,8 +36,6 @@ use crate::{
         },
     },
     operator::Reach,
-    rt::{self, Instant, fs, lock, watch},
-    status::{Code, Problem, suggest},
 };
 
 const TICK: Duration = Duration::from_secs(1);

@@ -9,11 +9,12 @@
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
+use mosaik_base::id::{PeerId, keyed::MAX_HOSTED};
+
 use super::{
     directory::{Change, Directory, Entry, Generation, KeyPhase, Step},
     placement::Candidate,
 };
-use crate::id::{PeerId, keyed::MAX_HOSTED};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Move {

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mosaik_base::id::{PeerId, keyed::MAX_KEYS};
 use serde::{Deserialize, Serialize};
 
 use super::placement::{Candidate, Shortage, fill};
-use crate::id::{PeerId, keyed::MAX_KEYS};
 
 /// The most deletions that a directory remembers. Beyond that, it takes no new key.
 pub(crate) const MAX_TOMBSTONES: usize = 100_000;

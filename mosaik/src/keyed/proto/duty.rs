@@ -1,9 +1,9 @@
 //! Compares a host's record of a key with the directory, and names the host's next step.
 
+use mosaik_base::id::PeerId;
 use serde::{Deserialize, Serialize};
 
 use super::directory::{Change, Directory, DirectoryId, Entry, Generation, KeyPhase, Step, Terms};
-use crate::id::PeerId;
 
 /// A host stores this before its member writes a log, and removes it after the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

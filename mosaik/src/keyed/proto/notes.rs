@@ -11,10 +11,10 @@
 //! an annex at a higher format level, as that of a topic does in
 //! `topics/state/annex.rs`.
 
+use mosaik_base::{compact::Order as _, wire};
 use serde::{Deserialize, Serialize};
 
 use super::directory::{Change, Directory, Generation};
-use crate::{compact::Order as _, wire};
 
 /// Begins each note, and follows its key. No key has a control character.
 const MARK: char = '\0';

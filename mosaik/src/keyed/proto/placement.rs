@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use mosaik_base::id::{PeerId, keyed::MAX_HOSTED};
 use serde::{Deserialize, Serialize};
-
-use crate::id::{PeerId, keyed::MAX_HOSTED};
 
 /// A live host.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -4,14 +4,15 @@
 
 use std::collections::{BTreeSet, HashSet};
 
+use mosaik_base::id::{
+    PeerId,
+    keyed::{MAX_HOSTED, MAX_KEYS},
+};
+
 use super::{
     directory::{Change, Denial, Directory, Generation, Outcome, Plan, Step, Terms},
     duty::{Duty, Record, Stage, duty},
     placement::{Candidate, Shortage},
-};
-use crate::id::{
-    PeerId,
-    keyed::{MAX_HOSTED, MAX_KEYS},
 };
 
 const KEY: &str = "7";

@@ -2,6 +2,15 @@
 
 use std::{fmt, sync::Arc};
 
+use mosaik_base::{
+    compact::VecMap,
+    error_text::{ErrorText, error_text},
+    id::{TOPIC_PREFIX, keyed},
+    schema::{FullSchema, Schema, Transcoder},
+    status::suggest,
+};
+use mosaik_net::declare::Place;
+use mosaik_services::MethodTypes;
 use serde::de::DeserializeOwned;
 
 use super::{
@@ -9,16 +18,7 @@ use super::{
     program::ProgramSchemas,
     saved::{self, SERVICE_PREFIX, SavedGroup, SavedOutlines, SavedService, SavedTopic},
 };
-use crate::{
-    compact::VecMap,
-    declare::Place,
-    error_text::{ErrorText, error_text},
-    groups::GroupTypes,
-    id::{TOPIC_PREFIX, keyed},
-    schema::{FullSchema, Schema, Transcoder},
-    services::MethodTypes,
-    status::suggest,
-};
+use crate::groups::GroupTypes;
 
 /// The result of [`ProgramSchemas::diff`]. Displays one line for each group, store, topic and method.
 #[derive(Clone, Debug)]

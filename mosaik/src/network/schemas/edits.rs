@@ -1,7 +1,8 @@
 //! Says when each edit of an option takes effect, or why it cannot be deployed node by node.
 
+use mosaik_base::{error_text::ErrorText, id::keyed, schema::ValueChange, status::suggest};
+
 use super::saved::{KeyMark, SavedLimits, SavedMember, SavedTopic};
-use crate::{error_text::ErrorText, id::keyed, schema::ValueChange, status::suggest};
 
 /// The findings about one name.
 #[derive(Clone, Debug, Default)]

@@ -2,6 +2,14 @@
 
 use std::{any::TypeId, sync::Arc};
 
+use mosaik_base::{
+    compact::VecMap,
+    id::{TOPIC_PREFIX, keyed},
+    schema::{FullSchema, Schema, SchemaError, leaf},
+    wire,
+};
+use mosaik_net::declare::{self, Declaration, Place, TopicDecl};
+use mosaik_services::ServiceListing;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::saved::{
@@ -9,14 +17,8 @@ use super::saved::{
     SavedTopic,
 };
 use crate::{
-    compact::VecMap,
-    declare::{self, Declaration, Place, TopicDecl},
     groups::{GroupTypes, Listing},
-    id::{TOPIC_PREFIX, keyed},
     network::Network,
-    schema::{FullSchema, Schema, SchemaError, leaf},
-    services::ServiceListing,
-    wire,
 };
 
 /// The start of the encoding, with its format number.
@@ -153,6 +155,7 @@ impl ProgramSchemas {
                     || self.any_key(group.name).is_some()
                     || declare::is_previous_type(group.type_id)
             }
+            _ => false,
         };
         let mut unlisted = declare::declarations();
         unlisted.retain(|declared| !is_listed(declared));

@@ -5,18 +5,22 @@
 
 use std::time::Duration;
 
+use mosaik_base::{
+    compact::VecMap,
+    error_text::ErrorText,
+    schema::{FullSchema, Schema, leaf::Outline},
+    wire,
+};
+use mosaik_net::{
+    declare::{Place, TopicOptions},
+    tickets::RequiredTickets,
+};
+use mosaik_services::MethodTypes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
-    compact::VecMap,
-    declare::{Place, TopicOptions},
-    error_text::ErrorText,
     groups::{Durability, Options, check_of_key},
     network::joining::{self, Nodes},
-    schema::{FullSchema, Schema, leaf::Outline},
-    services::MethodTypes,
-    tickets::RequiredTickets,
-    wire,
 };
 
 /// The file has no list of services. So a service is saved as a topic, whose name has this prefix.
@@ -214,7 +218,7 @@ fn damaged(error: wire::DecodeError) -> String {
 }
 
 #[cfg(test)]
-crate::fuzz::formats::pin_types! {
+mosaik_base::fuzz::formats::pin_types! {
     "schemas/options of a group": SavedGroup,
     "schemas/options of a topic": SavedTopic,
     "schemas/options of a service": SavedService,

@@ -8,6 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::{FutureExt as _, TryFutureExt as _};
+use mosaik_base::compact::VecMap;
 
 use super::{
     commands::{
@@ -19,7 +20,6 @@ use super::{
     once::{Comparing, Memo, Once, Plain},
 };
 use crate::{
-    compact::VecMap,
     groups::{
         Application, Ctx, GroupError, decode_all,
         layer::{Caller, Layer, MAX_ITEM, Setting, TABLE},

@@ -2,9 +2,10 @@
 
 use std::{any::TypeId, fmt};
 
+use mosaik_base::id::keyed::directory_name;
+
 use crate::{
     groups::{Application, DeclaredGroup, GroupBuilder, Groups, Options, Resources},
-    id::keyed::directory_name,
     outbox::fields::Connect,
 };
 

@@ -7,18 +7,20 @@ use std::{
 };
 
 use futures::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
+use mosaik_base::{
+    error_text::ErrorText,
+    schema::{Dropped, FullSchema, Schema, Transcoder},
+    wire,
+};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::commands::{Value, cast};
 use crate::{
-    error_text::ErrorText,
     groups::{Resources, append},
     outbox::{
         fields::{self, Needs},
         state::{ledger::Kept, position::EffectKey, queue::Outbox, retries::Retries},
     },
-    schema::{Dropped, FullSchema, Schema, Transcoder},
-    wire,
 };
 
 /// A function that `run` can name. `R` lists the types of its resources.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use mosaik_base::{id::PeerId, rt::Pace, wire};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::view::OperatorError;
@@ -10,11 +11,8 @@ use crate::{
         DynamicClient, GroupClient, GroupError, GroupSchema, Refusal, Unavailable, decode_all,
         layer::LastImport, number,
     },
-    id::PeerId,
     operator::{Reach, Settings},
     outbox::message::{DECLARES, LIST, Listing, ORDER, OTHERWISE, Order},
-    rt::Pace,
-    wire,
 };
 
 type Answer = Result<bytes::Bytes, GroupError>;

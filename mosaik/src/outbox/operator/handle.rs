@@ -9,6 +9,11 @@ use std::{
 };
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use mosaik_base::{
+    compact::{VecMap, VecSet},
+    rt::{Pace, lock},
+    status::suggest,
+};
 use tokio_util::task::TaskTracker;
 
 use super::{
@@ -16,7 +21,6 @@ use super::{
     view::{Condition, Message, OperatorError, OutboxView},
 };
 use crate::{
-    compact::{VecMap, VecSet},
     groups::{Groups, layer::LastImport},
     operator::Settings,
     outbox::{
@@ -31,8 +35,6 @@ use crate::{
             restart::{compared_position, has_started_again},
         },
     },
-    rt::{Pace, lock},
-    status::suggest,
 };
 
 /// The number of receivers that are asked at a time.

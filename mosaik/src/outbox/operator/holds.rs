@@ -8,6 +8,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::{join_all, try_join_all};
+use mosaik_base::rt::{self, Tasks};
 use tokio::sync::oneshot;
 use tracing::{Span, debug, warn};
 
@@ -15,7 +16,6 @@ use super::{connection::Connection, handle::Operator, view::OperatorError};
 use crate::{
     groups::GroupError,
     outbox::message::{Holding, LEASE, Order, hold_id},
-    rt::{self, Tasks},
 };
 
 /// The pause between two renewals.

@@ -1,24 +1,20 @@
 //! Reads both ends of the links among held groups, for the manifest of a backup.
 
 use futures::future::try_join_all;
+use mosaik_base::{compact::VecMap, id::keyed::group_name, status::OutboxStatus};
 use serde::{Deserialize, Serialize};
 
 use super::{handle::Operator, view::OperatorError};
-use crate::{
-    compact::VecMap,
-    id::keyed::group_name,
-    outbox::{
-        message::{Change, Listing, Order, RECEIPT, TO_KEYS},
-        presence::is_absent,
-        state::{
-            inbox::Receipt,
-            lanes::split_lane,
-            ledger::Head,
-            position::{EffectKey, Position},
-            restart::compared_position,
-        },
+use crate::outbox::{
+    message::{Change, Listing, Order, RECEIPT, TO_KEYS},
+    presence::is_absent,
+    state::{
+        inbox::Receipt,
+        lanes::split_lane,
+        ledger::Head,
+        position::{EffectKey, Position},
+        restart::compared_position,
     },
-    status::OutboxStatus,
 };
 
 /// One link of a backup. The JSON is part of the manifest's format.

@@ -4,12 +4,11 @@
 
 use std::any::Any;
 
-use crate::{
-    error_text::ErrorText,
-    groups::{
-        Ctx,
-        layer::{Setting, SettingId},
-    },
+use mosaik_base::error_text::ErrorText;
+
+use crate::groups::{
+    Ctx,
+    layer::{Setting, SettingId},
 };
 
 /// A field of a state that has one of the attributes.

@@ -8,14 +8,12 @@
 //! an outbox. The encoding must stay as it is, byte for byte, because stored logs, snapshots and backups
 //! hold it. Do not imitate it for new data: an outbox grows only by new commands.
 
+use mosaik_base::wire;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    outbox::state::{
-        ledger::{Kept, Ledger},
-        position::Position,
-    },
-    wire,
+use crate::outbox::state::{
+    ledger::{Kept, Ledger},
+    position::Position,
 };
 
 /// Stands in place of a schema if a [`Kept`] holds [`Failures`]. No schema has this encoding.

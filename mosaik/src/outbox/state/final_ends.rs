@@ -2,6 +2,7 @@
 //!
 //! The key's directory keeps them. With them, the links continue if the key is created again.
 
+use mosaik_base::wire;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -9,10 +10,7 @@ use super::{
     ledger::{Head, Ledger},
     position::Position,
 };
-use crate::{
-    groups::layer::{CharterId, epoch_of_id},
-    wire,
-};
+use crate::groups::layer::{CharterId, epoch_of_id};
 
 /// The encoding is part of a directory's state. A later version may append fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,6 +2,10 @@
 
 use std::{any::Any, collections::VecDeque, sync::OnceLock};
 
+use mosaik_base::{
+    error_text::{ErrorText, error_text},
+    wire,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -10,11 +14,7 @@ use super::{
     position::OutboxMark,
     quoted,
 };
-use crate::{
-    error_text::{ErrorText, error_text},
-    groups::{Ctx, layer::refuse},
-    wire,
-};
+use crate::groups::{Ctx, layer::refuse};
 
 /// Messages that leave a group. Declare it directly in the state, with `#[outbox(to = …)]` or `#[outbox(run = …)]`.
 ///

@@ -5,10 +5,10 @@ use std::{
     time::Duration,
 };
 
+use mosaik_base::rt::lock;
 use serde::{Deserialize, Serialize};
 
 use super::failures::Failures;
-use crate::rt::lock;
 
 /// The pause after the first failure, and the longest pause, in milliseconds, unless the outbox declares them.
 const DEFAULT_BACKOFF: u64 = 50;

@@ -2,7 +2,7 @@
 
 use std::{sync::Mutex, time::Duration};
 
-use crate::{
+use mosaik_base::{
     compact::VecMap,
     rt::{self, Instant, lock},
 };

@@ -6,20 +6,22 @@
 use std::{any::Any, collections::BTreeSet, time::Duration};
 
 use futures::{FutureExt as _, future::join_all};
+use mosaik_base::{
+    compact::VecSet,
+    id::{GroupId, keyed::directory_name},
+    rt::{self, Backoff, watch},
+};
 
 use super::{
     histories::{Histories, Node, Snapshot},
     turn::OwnOutbox,
 };
 use crate::{
-    compact::VecSet,
     groups::Groups,
-    id::{GroupId, keyed::directory_name},
     operator::Reach,
     outbox::{
         fields::Receiver, inquiry::Positions, presence::is_announced, state::position::Position,
     },
-    rt::{self, Backoff, watch},
 };
 
 /// The pause while a host is silent, or one of its keys is offline.

@@ -6,6 +6,10 @@
 use std::{collections::BTreeSet, sync::Mutex, time::Duration};
 
 use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
+use mosaik_base::{
+    error_text::ErrorText,
+    rt::{self, lock, watch},
+};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tracing::warn;
 
@@ -14,7 +18,6 @@ use super::{
     turn::{OwnOutbox, RETRY, Trouble},
 };
 use crate::{
-    error_text::ErrorText,
     groups::{
         GroupError, Groups, number,
         turns::{HAND_OVER, Outage, announce_end, caught, to_next_voter},
@@ -33,7 +36,6 @@ use crate::{
             retries::{FailedCall, GivenUp, NextTry, Try},
         },
     },
-    rt::{self, lock, watch},
 };
 
 /// The most messages in a back-off, beyond those that the slots could hold. This also limits the calls to a system that is down.

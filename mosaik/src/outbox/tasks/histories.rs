@@ -2,12 +2,13 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use crate::{
+use mosaik_base::{
     compact::VecSet,
-    groups::Groups,
     id::{PeerId, keyed::group_name},
     rt::{self, Pace, watch},
 };
+
+use crate::groups::Groups;
 
 /// The least time between two readings of the catalog.
 const INTERVAL: Duration = Duration::from_millis(500);

@@ -6,6 +6,7 @@
 use std::{any::Any, collections::BTreeSet, future::pending, time::Duration};
 
 use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
+use mosaik_base::rt;
 use tracing::debug;
 
 use super::{
@@ -17,7 +18,6 @@ use super::{
 use crate::{
     groups::Groups,
     outbox::{fields::Receiver, message::Change},
-    rt,
 };
 
 /// The time for which an empty link keeps its client.

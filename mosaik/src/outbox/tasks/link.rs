@@ -10,6 +10,11 @@ use std::{
 };
 
 use futures::FutureExt as _;
+use mosaik_base::{
+    id::{GroupId, keyed::group_name},
+    rt::{self, Backoff, lock, watch},
+    status::suggest,
+};
 use tracing::{debug, info, warn};
 
 use super::{
@@ -23,7 +28,6 @@ use crate::{
         layer::{CharterId, GLANCE, REACHED, epoch_of_id},
         number,
     },
-    id::{GroupId, keyed::group_name},
     operator::Reach,
     outbox::{
         fields::{DeliveryError, Receiver},
@@ -43,8 +47,6 @@ use crate::{
             restart::compared_position,
         },
     },
-    rt::{self, Backoff, lock, watch},
-    status::suggest,
 };
 
 /// The most messages in a batch.

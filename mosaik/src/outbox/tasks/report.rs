@@ -2,13 +2,14 @@
 
 use std::{any::Any, cmp::Reverse, collections::BTreeSet};
 
-use super::turn::{Trouble, Troubles, Turn};
-use crate::{
+use mosaik_base::{
     id::keyed::group_name,
-    outbox::state::{lanes::lane_name, ledger::Lease, queue::Queue},
     rt,
     status::{Alert, Code, Kind, OutboxFlow, OutboxStatus, Problem, STALL_AFTER, Subject, suggest},
 };
+
+use super::turn::{Trouble, Troubles, Turn};
+use crate::outbox::state::{lanes::lane_name, ledger::Lease, queue::Queue};
 
 /// A failure that may pass is a fault once the oldest message has this age, in milliseconds. An election takes less.
 const FAILING: u64 = 10_000;

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use mosaik_base::rt;
 use tracing::{info, warn};
 
 use super::{
@@ -27,7 +28,6 @@ use crate::{
             retries::GivenUp,
         },
     },
-    rt,
 };
 
 /// The most messages that one command passes to `otherwise`.

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use mosaik_base::{
+    compact::VecMap,
+    rt::{self, Instant},
+};
 use tracing::warn;
 
 use super::turn::{OwnOutbox, Trouble};
-use crate::{
-    compact::VecMap,
-    groups::turns::Outage,
-    rt::{self, Instant},
-};
+use crate::groups::turns::Outage;
 
 /// After this many failures without a success, and after this time, the node may be the cause.
 const TOLERATED: u32 = 3;

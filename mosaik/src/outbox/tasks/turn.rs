@@ -2,6 +2,10 @@
 
 use std::{any::Any, collections::BTreeMap, sync::Arc, time::Duration};
 
+use mosaik_base::{
+    rt::{self, Backoff, watch},
+    status::OutboxFlow,
+};
 use tracing::{info, warn};
 
 use super::attempts::Attempts;
@@ -18,8 +22,6 @@ use crate::{
             queue::Queue,
         },
     },
-    rt::{self, Backoff, watch},
-    status::OutboxFlow,
 };
 
 /// The delay between two attempts to deliver, to run an effect or to commit.

@@ -5,18 +5,20 @@ use std::{
     time::Duration,
 };
 
+use mosaik_base::{
+    compact::VecMap,
+    rt::{self, lock},
+    status::{LayerStatus, OutboxStatus, Problem},
+};
 use tracing::{debug, warn};
 
 use super::{report::Report, turn::Turn};
 use crate::{
-    compact::VecMap,
     groups::{Groups, layer::Reporter},
     outbox::{
         fields::Target,
         message::{Holding, LEASE, Order, owns_hold},
     },
-    rt::{self, lock},
-    status::{LayerStatus, OutboxStatus, Problem},
 };
 
 /// The least time between two reports.
@@ -32,7 +34,7 @@ pub(super) async fn run(turn: &Turn) {
         return;
     };
     let group = turn.group.name();
-    let published = Arc::new(Mutex::new(Published::default()));
+    let published = Arc::new(LatestReport::default());
     let reporter = Arc::downgrade(&published);
     turn.group.joined().shared.add_reporter(reporter);
     let receivers = Vec::from_iter(turn.fields.outboxes.iter().map(
@@ -50,7 +52,7 @@ pub(super) async fn run(turn: &Turn) {
         let report = turn
             .until(|state| Some(Report::of(turn, state, &receivers, &troubles)))
             .await;
-        *lock(&published) = Published {
+        *lock(&published.0) = Published {
             outboxes: report.outboxes.clone(),
             problems: report.problems.clone(),
             reported,
@@ -89,7 +91,10 @@ fn has_running_owner(groups: &Groups, hold: u64) -> bool {
     nodes.any(|node| owns_hold(node.boot(), hold) && node.is_command())
 }
 
-/// The latest report. The end of the turn drops it from the status.
+/// The end of the turn drops it from the status.
+#[derive(Default)]
+struct LatestReport(Mutex<Published>);
+
 #[derive(Clone, Default)]
 struct Published {
     outboxes: Vec<OutboxStatus>,
@@ -98,9 +103,9 @@ struct Published {
     reported: Option<u64>,
 }
 
-impl Reporter for Mutex<Published> {
+impl Reporter for LatestReport {
     fn report(&self, status: &mut LayerStatus) {
-        let published = lock(self).clone();
+        let published = lock(&self.0).clone();
         status.outboxes = published.outboxes;
         status.reported = published.reported;
         status.problems.extend(published.problems);

@@ -2,6 +2,13 @@
 
 use std::{any::TypeId, fmt, marker::PhantomData, sync::LazyLock, time::Duration};
 
+use mosaik_base::{
+    error_text::ErrorText,
+    id::PeerId,
+    schema::{Origin, leaf},
+};
+use mosaik_net::declare::{Draft, GroupDecl, Lag, TopicDecl, TypeCache, once};
+use mosaik_streams::Streams;
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
@@ -10,17 +17,12 @@ use super::{
     producer::DurableProducer,
 };
 use crate::{
-    declare::{Draft, GroupDecl, Lag, TopicDecl, TypeCache, once},
-    error_text::ErrorText,
     groups::{
         Durability, Group, GroupBuilder, GroupExplanation, Groups, Listing, Member, Options,
         Refusal, When, setters,
     },
-    id::PeerId,
     network::{Network, SavedLimits},
     operator::Reach,
-    schema::{Origin, leaf},
-    streams::Streams,
     topics::{
         client::{access::Access, codec::Codec},
         machine::GROUP_PREFIX,

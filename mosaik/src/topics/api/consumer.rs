@@ -12,16 +12,18 @@ use std::{
 };
 
 use futures::{FutureExt as _, Stream, future::BoxFuture};
+use mosaik_base::{
+    error_text::ErrorText,
+    rt::{self, lock, next_method},
+    status::{Kind, LayerStatus, Subject},
+};
+use mosaik_streams::{Key, Streams, Undecodable};
 use serde::de::DeserializeOwned;
 
 use super::{condition::TopicWhen, worker::DurableWorkerBuilder};
 use crate::{
-    error_text::ErrorText,
     groups::layer::Reporter,
     outbox::OutboxMark,
-    rt::{self, lock, next_method},
-    status::{Kind, LayerStatus, Subject},
-    streams::{Key, Streams, Undecodable},
     topics::{
         client::{
             access::Access,

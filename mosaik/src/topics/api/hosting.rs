@@ -6,10 +6,10 @@ use std::{
 };
 
 use futures::{FutureExt as _, future::BoxFuture};
+use mosaik_base::id::{GroupKind, topic_folder};
 
 use crate::{
     groups::{Group, GroupBuilder, Lead},
-    id::{GroupKind, topic_folder},
     operator::Reach,
     topics::{
         client::access::Access,

@@ -3,17 +3,16 @@
 use std::{any::Any, future::ready, ops::Range, pin::pin, time::Duration};
 
 use futures::FutureExt as _;
+use mosaik_base::{error_text::ErrorText, rt};
+use mosaik_streams::Key;
 
 use super::builder::{DurableTopic, codec_of, group_builder, options_of};
 use crate::{
-    error_text::ErrorText,
     groups::{GroupError, Unavailable, layer::Caller},
     outbox::{
         Address, Delivery, DeliveryError, Envelope, Outbox, Queue, Receipt, Receiver, check_size,
         declare::{Access, Declaration},
     },
-    rt,
-    streams::Key,
     topics::{
         client::{codec::Codec, writer::Writer},
         error::AppendError,

@@ -10,11 +10,11 @@ use std::{
 };
 
 use futures::{Stream, StreamExt as _, future::OptionFuture};
+use mosaik_base::rt;
 use serde::Serialize;
 
 use crate::{
     groups::{GroupExplanation, When},
-    rt,
     topics::{
         client::{
             access::Access,

@@ -13,28 +13,26 @@ use std::{
 };
 
 use futures::Stream;
+use mosaik_base::rt::{self, next_method};
+use mosaik_streams::{Job, JobControl, RETRY_DELAY, Shift, Streams, Terms, run_handlers};
 use serde::de::DeserializeOwned;
 use tokio::sync::{Notify, mpsc, watch};
 use tracing::warn;
 
 use super::condition::TopicWhen;
-use crate::{
-    rt::{self, next_method},
-    streams::{Job, JobControl, RETRY_DELAY, Shift, Streams, Terms, run_handlers},
-    topics::{
-        client::{
-            access::Access,
-            codec::Codec,
-            reader::Reader,
-            worker_session::{SharedWorker, WorkerSession},
-        },
-        error::{DrainError, ReadError},
-        message::Start,
-        state::{
-            block::Layout,
-            consumer::{IfNew, Role},
-            share::StoredJob,
-        },
+use crate::topics::{
+    client::{
+        access::Access,
+        codec::Codec,
+        reader::Reader,
+        worker_session::{SharedWorker, WorkerSession},
+    },
+    error::{DrainError, ReadError},
+    message::Start,
+    state::{
+        block::Layout,
+        consumer::{IfNew, Role},
+        share::StoredJob,
     },
 };
 

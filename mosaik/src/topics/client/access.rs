@@ -2,18 +2,21 @@
 
 use std::time::Duration;
 
+use mosaik_base::{
+    compact::Order as _,
+    id::PeerId,
+    rt::{self, Backoff},
+    wire,
+};
 use serde::de::DeserializeOwned;
 
 use crate::{
-    compact::Order as _,
     groups::{
         GroupClient, GroupError, Refusal, decode_all,
         layer::{AskError, Caller, Line},
         number,
     },
-    id::PeerId,
     operator::Reach,
-    rt::{self, Backoff},
     topics::{
         error::ReadError,
         machine::{GROUP_PREFIX, NEWEST_LAYOUT},
@@ -21,7 +24,6 @@ use crate::{
         state::{block::Layout, log::Command},
         summary::Summary,
     },
-    wire,
 };
 
 /// The delay between two attempts.

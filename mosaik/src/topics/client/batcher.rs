@@ -10,12 +10,12 @@ use std::{
 };
 
 use futures::{FutureExt as _, StreamExt as _, future::Shared, stream::FuturesOrdered};
+use mosaik_base::rt::{self, Instant, lock};
 use tokio::sync::{Notify, oneshot};
 
 use super::{codec::Codec, writer::Writer};
 use crate::{
     groups::layer::{Caller, Principal},
-    rt::{self, Instant, lock},
     topics::{
         error::AppendError,
         proto::pipeline::{Pipeline, Verdict},

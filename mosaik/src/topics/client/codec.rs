@@ -2,22 +2,21 @@
 
 use std::{any::Any, sync::Arc};
 
-use serde::{Serialize, de::DeserializeOwned};
-
-use crate::{
+use mosaik_base::{
     compact::VecMap,
-    declare::{KeyOf, MessageEncoder, TopicDecl},
     error_text::{ErrorText, error_text},
-    groups::GroupExplanation,
     rt,
     schema::{
         FullSchema, Plan, Readable, Schema, Transcoder,
         leaf::{self, Outline},
     },
-    streams::Key,
-    topics::state::block::Layout,
     wire,
 };
+use mosaik_net::declare::{KeyOf, MessageEncoder, TopicDecl};
+use mosaik_streams::Key;
+use serde::{Serialize, de::DeserializeOwned};
+
+use crate::{groups::GroupExplanation, topics::state::block::Layout};
 
 const OTHER_CODEC: &str =
     "a topic cannot change between postcard and JSON, so the changed type needs a new name";
@@ -281,11 +280,11 @@ impl Codec {
 mod tests {
     use std::any::{TypeId, type_name};
 
+    use mosaik_net::declare::{self, Location, SchemaSource, TopicOptions, traced};
     use serde::Deserialize;
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::declare::{self, Location, SchemaSource, TopicOptions, traced};
 
     #[derive(Debug, Serialize, Deserialize)]
     struct Order {

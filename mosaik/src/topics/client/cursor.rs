@@ -12,20 +12,18 @@ use std::{
 
 use bytes::Buf as _;
 use futures::{FutureExt as _, future::BoxFuture};
+use mosaik_base::rt::{self, Instant, lock};
+use mosaik_streams::Key;
 use tokio::sync::{oneshot, watch};
 use tracing::debug;
 
 use super::{access::Access, heartbeat::Heartbeats, holder::Holder, reader::Reader};
-use crate::{
-    rt::{self, Instant, lock},
-    streams::Key,
-    topics::{
-        error::{CommitError, ReadError},
-        message::{Blocker, Page, Run, Start},
-        state::{
-            block::{Layout, Record},
-            position::TopicPosition,
-        },
+use crate::topics::{
+    error::{CommitError, ReadError},
+    message::{Blocker, Page, Run, Start},
+    state::{
+        block::{Layout, Record},
+        position::TopicPosition,
     },
 };
 

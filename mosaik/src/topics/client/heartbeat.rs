@@ -8,15 +8,12 @@ use std::{
     time::Duration,
 };
 
+use mosaik_base::{id::PeerId, rt};
 use tokio::sync::watch;
 use tracing::debug;
 
 use super::{access::Host, holder::Holder};
-use crate::{
-    id::PeerId,
-    rt,
-    topics::message::{Blocker, Failure, HEARTBEAT, Heartbeat, Request},
-};
+use crate::topics::message::{Blocker, Failure, HEARTBEAT, Heartbeat, Request};
 
 /// The delay before a change is sent. An error that the application skips within this time is no problem.
 const SETTLING: Duration = Duration::from_millis(100);

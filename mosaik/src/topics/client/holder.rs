@@ -2,21 +2,19 @@
 
 use std::{collections::BTreeSet, sync::Mutex};
 
+use mosaik_base::rt::{self, lock};
 use tracing::warn;
 
 use super::{
     access::{Access, call},
     reader::Reader,
 };
-use crate::{
-    rt::{self, lock},
-    topics::{
-        error::{CommitError, ReadError},
-        message::{Page, Start},
-        state::{
-            consumer::{Commit, Renew, Role},
-            position::TopicPosition,
-        },
+use crate::topics::{
+    error::{CommitError, ReadError},
+    message::{Page, Start},
+    state::{
+        consumer::{Commit, Renew, Role},
+        position::TopicPosition,
     },
 };
 

@@ -5,12 +5,12 @@ use std::{
     time::Duration,
 };
 
+use mosaik_base::rt::{self, lock};
 use tracing::{debug, warn};
 
 use super::access::{Access, Host, RETRY, insist, newest_layout};
 use crate::{
     groups::GroupError,
-    rt::{self, lock},
     topics::{
         error::ReadError,
         message::{Failure, Page, Read, Request, Start},

@@ -7,17 +7,19 @@ use std::{
     time::Duration,
 };
 
+use mosaik_base::{
+    id::PeerId,
+    metrics,
+    rt::{self, Backoff, Instant, lock},
+    status::{Channel, Consumer, LayerStatus, Missing, Obstacle},
+};
+use mosaik_streams::{Job, Outcome, Shift, StoredTries, Terms};
 use tokio::sync::{Notify, watch};
 use tracing::{debug, warn};
 
 use super::access::{Access, Host};
 use crate::{
     groups::layer::Reporter,
-    id::PeerId,
-    metrics,
-    rt::{self, Backoff, Instant, lock},
-    status::{Channel, Consumer, LayerStatus, Missing, Obstacle},
-    streams::{Job, Outcome, Shift, StoredTries, Terms},
     topics::{
         message::{Failure, Request},
         proto::{
@@ -488,6 +490,7 @@ impl Reporter for WorkerSession {
             lag: 0,
             holds_back: false,
             behind_ms: 0,
+            non_exhaustive: (),
         });
         status.workers.push(Consumer {
             // A share's own name has no `#`, so this names the queue unambiguously.
@@ -499,6 +502,7 @@ impl Reporter for WorkerSession {
             undecodable: None,
             waits,
             channels: Vec::from_iter(channel),
+            non_exhaustive: (),
         });
     }
 }

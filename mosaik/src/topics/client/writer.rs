@@ -8,6 +8,8 @@ use std::{
     time::Duration,
 };
 
+use mosaik_base::{rt, schema::Schema, status, wire};
+
 use super::{
     access::{RETRY, call, newest_layout},
     codec::Codec,
@@ -17,9 +19,6 @@ use crate::{
         GroupError,
         layer::{Caller, Principal},
     },
-    rt,
-    schema::Schema,
-    status,
     topics::{
         error::AppendError,
         proto::pipeline::{Mode, Outcome},
@@ -31,7 +30,6 @@ use crate::{
             runs::{AppendInRun, Place},
         },
     },
-    wire,
 };
 
 /// The pause after a full topic, so that a producer that retries at once does not flood the log.

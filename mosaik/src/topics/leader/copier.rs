@@ -11,17 +11,16 @@
 
 use std::{sync::Arc, time::Duration};
 
-use crate::{
-    rt::{self, Instant},
-    topics::{
-        member::queues::{Queue, READ_TIME},
-        proto::orders::JobState,
-        state::{
-            append::BATCH_BYTES,
-            limits::Capacity,
-            log::{Log, Segment},
-            share::{Share, StoredJob},
-        },
+use mosaik_base::rt::{self, Instant};
+
+use crate::topics::{
+    member::queues::{Queue, READ_TIME},
+    proto::orders::JobState,
+    state::{
+        append::BATCH_BYTES,
+        limits::Capacity,
+        log::{Log, Segment},
+        share::{Share, StoredJob},
     },
 };
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use mosaik_base::rt;
 use tracing::debug;
 
 use crate::{
     groups::layer::Caller,
-    rt,
     topics::{
         client::access::{RETRY, insist},
         member::replica::{RECHECK, TopicReplica},

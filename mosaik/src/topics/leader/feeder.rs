@@ -3,12 +3,12 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
+use mosaik_base::rt;
 use tracing::{debug, warn};
 
 use super::copier::{self, Standstill};
 use crate::{
     groups::Lead,
-    rt,
     topics::{
         client::access::insist,
         member::{

@@ -12,12 +12,14 @@
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
+use mosaik_base::{
+    id::{MemberId, PeerId},
+    rt,
+};
 use tracing::debug;
 
 use crate::{
     groups::layer::{Caller, Membership},
-    id::{MemberId, PeerId},
-    rt,
     topics::{
         client::access::insist,
         member::replica::TopicReplica,

@@ -3,11 +3,11 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use futures::future::try_join;
+use mosaik_base::rt;
 use tracing::warn;
 
 use crate::{
     groups::layer::Caller,
-    rt,
     topics::{
         client::access::insist,
         member::{queue_record::is_removed, replica::TopicReplica},

@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
+use mosaik_base::id::TOPIC_PREFIX;
 use tracing::warn;
 
 use super::files;
 use crate::{
     groups::layer::{Appraisal, Appraiser, RestingLog, Unfinished},
-    id::TOPIC_PREFIX,
     topics::state::log::Log,
 };
 

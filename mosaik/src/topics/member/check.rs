@@ -1,12 +1,10 @@
 //! Lends a member's type to the producers that have only JSON.
 
 use bytes::Bytes;
+use mosaik_net::declare::{AnyMessage, Verdict};
 use serde::de::DeserializeOwned;
 
-use crate::{
-    declare::{AnyMessage, Verdict},
-    topics::{client::codec::Codec, message::Failure, state::block::Layout},
-};
+use crate::topics::{client::codec::Codec, message::Failure, state::block::Layout};
 
 pub(crate) struct Checker {
     codec: Codec,

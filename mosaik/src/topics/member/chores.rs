@@ -8,9 +8,10 @@
 
 use std::sync::Mutex;
 
+use mosaik_base::rt::lock;
 use tokio::sync::oneshot;
 
-use crate::{rt::lock, topics::state::log::Log};
+use crate::topics::state::log::Log;
 
 /// Checks the condition of one task, and returns whether that task still waits.
 type Waiter = Box<dyn FnMut(&Log) -> bool + Send>;

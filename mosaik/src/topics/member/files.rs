@@ -8,15 +8,15 @@ use std::{
 };
 
 use bytes::Bytes;
+use mosaik_base::{
+    rt::{fs, lock},
+    wire,
+};
 use tracing::warn;
 
-use crate::{
-    rt::{fs, lock},
-    topics::{
-        segment::{self, Parser},
-        state::log::SegmentId,
-    },
-    wire,
+use crate::topics::{
+    segment::{self, Parser},
+    state::log::SegmentId,
 };
 
 /// The extension of a file that has failed a check. Such a file stays until it is replaced, since it may be the last copy.

@@ -2,18 +2,16 @@
 
 use std::{collections::BTreeSet, io, time::Duration};
 
+use mosaik_base::rt::{self, fs};
 use tracing::warn;
 
 use super::{
     files::Found,
     replica::{RECHECK, TopicReplica},
 };
-use crate::{
-    rt::{self, fs},
-    topics::{
-        segment,
-        state::log::{Log, SegmentId},
-    },
+use crate::topics::{
+    segment,
+    state::log::{Log, SegmentId},
 };
 
 /// The shortest time between two comparisons of the files with the manifest.

@@ -2,18 +2,17 @@
 
 use std::collections::BTreeSet;
 
+use mosaik_base::rt;
+use mosaik_streams::Key;
+
 use super::{replica::TopicReplica, seek};
-use crate::{
-    rt,
-    streams::Key,
-    topics::{
-        error::ReadError,
-        message::{Failure, LONG_POLL, Page, Read, Run, Start},
-        state::{
-            block::{Block, Record},
-            log::Log,
-            position::TopicPosition,
-        },
+use crate::topics::{
+    error::ReadError,
+    message::{Failure, LONG_POLL, Page, Read, Run, Start},
+    state::{
+        block::{Block, Record},
+        log::Log,
+        position::TopicPosition,
     },
 };
 

@@ -11,15 +11,13 @@ use std::{
     time::Duration,
 };
 
+use mosaik_base::rt::{self, Instant, lock};
 use tracing::warn;
 
-use crate::{
-    rt::{self, Instant, lock},
-    topics::{
-        client::{access::Access, reader::Reader},
-        message::{Page, Start},
-        state::{block::Record, share::StoredJob},
-    },
+use crate::topics::{
+    client::{access::Access, reader::Reader},
+    message::{Page, Start},
+    state::{block::Record, share::StoredJob},
 };
 
 /// The most pages that are kept, and their size. The latest page is always kept.

@@ -2,13 +2,11 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use crate::{
-    rt::Instant,
-    status::Stall,
-    topics::{
-        message::{Blocker, HEARTBEAT, Heartbeat},
-        state::log::Log,
-    },
+use mosaik_base::{rt::Instant, status::Stall};
+
+use crate::topics::{
+    message::{Blocker, HEARTBEAT, Heartbeat},
+    state::log::Log,
 };
 
 /// A consumer counts as connected for this time after a heartbeat.

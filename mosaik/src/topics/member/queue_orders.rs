@@ -2,19 +2,17 @@
 
 use std::sync::Arc;
 
+use mosaik_base::{error_text::ErrorText, rt};
+
 use super::queues::{Queue, READ_TIME};
-use crate::{
-    error_text::ErrorText,
-    rt,
-    topics::{
-        message::JobQuery,
-        proto::{
-            dispatcher::Dispatcher,
-            orders::{QueueOrder, QueueOutcome},
-        },
-        state::share::Share,
-        summary::{JobPage, PAGE_BYTES, PAGE_ITEMS},
+use crate::topics::{
+    message::JobQuery,
+    proto::{
+        dispatcher::Dispatcher,
+        orders::{QueueOrder, QueueOutcome},
     },
+    state::share::Share,
+    summary::{JobPage, PAGE_BYTES, PAGE_ITEMS},
 };
 
 /// Why an order has not been carried out.

@@ -7,17 +7,19 @@ use std::{
     time::Duration,
 };
 
+use mosaik_base::{
+    compact::VecMap,
+    error_text::{ErrorText, error_text},
+    metrics,
+    rt::{self, Instant, lock},
+};
+use mosaik_streams::AbandonReason;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::payloads::{Jobs, Payloads, RETRY_WINDOW};
 use crate::{
-    compact::VecMap,
-    error_text::{ErrorText, error_text},
     groups::Group,
-    metrics,
-    rt::{self, Instant, lock},
-    streams::AbandonReason,
     topics::{
         client::access::Access,
         message::{Failure, LONG_POLL},

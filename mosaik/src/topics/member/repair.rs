@@ -3,21 +3,18 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use mosaik_base::{id::PeerId, rt};
 use tracing::debug;
 
 use super::{
     maintenance::{MAX_SURVEY_PAUSE, MIN_SURVEY_PAUSE},
     replica::{RECHECK, TopicReplica},
 };
-use crate::{
-    id::PeerId,
-    rt,
-    topics::{
-        client::access::Host,
-        message::{Failure, Request},
-        segment::is_unknown_format,
-        state::log::{Log, SegmentId},
-    },
+use crate::topics::{
+    client::access::Host,
+    message::{Failure, Request},
+    segment::is_unknown_format,
+    state::log::{Log, SegmentId},
 };
 
 pub(crate) async fn run(replica: &TopicReplica) {

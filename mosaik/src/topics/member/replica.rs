@@ -3,13 +3,13 @@
 use std::{collections::BTreeSet, io, path::PathBuf, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use mosaik_base::rt;
 use tokio::sync::{Mutex, Notify, Semaphore, watch};
 use tracing::{info, warn};
 
 use super::{check::Checker, chores::Chores, files::Files, progress::Progress, queues::Queues};
 use crate::{
     groups::Group,
-    rt,
     topics::{
         client::access::Access,
         message::Holdings,

@@ -1,17 +1,18 @@
 //! Describes a member's replica and files for the node's status.
 
-use super::{queue_record::is_removed, replica::TopicReplica};
-use crate::{
+use mosaik_base::{
     compact::Order as _,
     rt,
     status::{Attendance, QueueAbsence, Stall, TopicFiles, TopicReader, TopicStatus},
-    topics::{
-        proto::dispatcher::{MAX_JOBS, QueueReport},
-        state::{
-            append::{Declined, check_pace},
-            consumer::MAX_SHARES,
-            log::Log,
-        },
+};
+
+use super::{queue_record::is_removed, replica::TopicReplica};
+use crate::topics::{
+    proto::dispatcher::{MAX_JOBS, QueueReport},
+    state::{
+        append::{Declined, check_pace},
+        consumer::MAX_SHARES,
+        log::Log,
     },
 };
 
@@ -36,6 +37,7 @@ pub(super) fn status(replica: &TopicReplica) -> Option<TopicStatus> {
             damaged: holdings.damaged,
             foreign: holdings.foreign as u64,
             trouble: holdings.trouble.clone(),
+            non_exhaustive: (),
         },
         ..status
     })

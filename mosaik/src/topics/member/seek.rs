@@ -2,11 +2,11 @@
 
 use std::io;
 
+use mosaik_base::{id::GroupId, rt};
+
 use super::replica::TopicReplica;
 use crate::{
-    id::GroupId,
     outbox::OutboxMark,
-    rt,
     topics::{
         error::ReadError,
         message::{Failure, Start},

@@ -4,6 +4,12 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use mosaik_base::{
+    error_text::{ErrorText, error_text},
+    rt,
+    status::LayerStatus,
+    wire::{self, EncodeError, Open},
+};
 use serde::Serialize;
 
 use super::{
@@ -11,13 +17,10 @@ use super::{
     report, seek,
 };
 use crate::{
-    error_text::{ErrorText, error_text},
     groups::{
         Refusal,
         layer::{Reporter, Responder},
     },
-    rt,
-    status::LayerStatus,
     topics::{
         error::ReadError,
         message::{Failure, JobQuery, LONG_POLL, Request, Synced},
@@ -32,7 +35,6 @@ use crate::{
         },
         summary::{DelayedPage, JobPage, LetterPage, Summary},
     },
-    wire::{self, EncodeError, Open},
 };
 
 /// After this time, a member with a hanging disk lets the caller try another member.

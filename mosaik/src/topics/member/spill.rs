@@ -12,21 +12,22 @@ use std::{
     time::Duration,
 };
 
+use mosaik_base::{
+    rt::{self, fs::File},
+    wire,
+};
+
 use super::{
     files::Files,
     replica::{RESERVE, TopicReplica},
 };
-use crate::{
-    rt::{self, fs::File},
-    topics::{
-        segment::PAGE_BYTES,
-        state::{
-            block::Block,
-            log::{Log, SegmentId},
-            tail::Spilled,
-        },
+use crate::topics::{
+    segment::PAGE_BYTES,
+    state::{
+        block::Block,
+        log::{Log, SegmentId},
+        tail::Spilled,
     },
-    wire,
 };
 
 /// The interval at which a tail is measured. Younger blocks stay in memory, so a busy topic writes none of them twice.

@@ -6,18 +6,16 @@
 use std::{collections::VecDeque, time::Duration};
 
 use bytes::Bytes;
+use mosaik_base::rt;
+use mosaik_net::declare::Verdict;
 use tokio::sync::{mpsc, oneshot};
 use tracing::debug;
 
 use super::{connection::Connection, view::OperatorError};
-use crate::{
-    declare::Verdict,
-    rt,
-    topics::{
-        client::access::Host,
-        message::{Failure, Request},
-        state::block::Layout,
-    },
+use crate::topics::{
+    client::access::Host,
+    message::{Failure, Request},
+    state::block::Layout,
 };
 
 /// The most callers in one request, and again the most that are queued. Further callers wait.

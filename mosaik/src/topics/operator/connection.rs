@@ -3,14 +3,13 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
+use mosaik_base::{error_text::ErrorText, id::PeerId};
+use mosaik_streams::Key;
 use serde::de::DeserializeOwned;
 
 use super::view::{MemberView, OperatorError, Place};
 use crate::{
-    error_text::ErrorText,
     groups::GroupError,
-    id::PeerId,
-    streams::Key,
     topics::{
         client::{
             access::{Access, RETRY, call},

@@ -2,17 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mosaik_base::{id::PeerId, status::suggest};
+
 use super::{
     connection::Connection,
     view::{FileCheck, OperatorError, offsets},
 };
-use crate::{
-    id::PeerId,
-    status::suggest,
-    topics::{
-        message::{Failure, Request},
-        state::log::SegmentId,
-    },
+use crate::topics::{
+    message::{Failure, Request},
+    state::log::SegmentId,
 };
 
 type Segments = BTreeMap<SegmentId, bool>;

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeSet, fmt, ops::RangeInclusive, sync::Arc, time::Duration};
 
+use mosaik_net::declare::Description;
+
 use super::{
     connection::Connection,
     files,
@@ -12,7 +14,6 @@ use super::{
     },
 };
 use crate::{
-    declare::Description,
     groups::Groups,
     operator::Settings,
     topics::{

@@ -1,5 +1,6 @@
 //! The calls of an operator for single jobs, whole queues and delayed messages.
 
+use mosaik_base::wire::Open;
 use serde::Serialize;
 
 use super::{
@@ -7,17 +8,14 @@ use super::{
     json::Schemas,
     view::{OperatorError, as_text},
 };
-use crate::{
-    topics::{
-        message::{DelayedQuery, JobQuery, Request},
-        proto::orders::{JobState, QueueOrder, QueueOutcome},
-        state::{
-            delayed::{DelayedId, DelayedOrder},
-            order::unknown,
-        },
-        summary::{DelayedPage, JobPage},
+use crate::topics::{
+    message::{DelayedQuery, JobQuery, Request},
+    proto::orders::{JobState, QueueOrder, QueueOutcome},
+    state::{
+        delayed::{DelayedId, DelayedOrder},
+        order::unknown,
     },
-    wire::Open,
+    summary::{DelayedPage, JobPage},
 };
 
 /// A job that is neither acknowledged nor a dead letter.

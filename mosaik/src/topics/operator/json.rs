@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use data_encoding::HEXLOWER;
+use mosaik_base::{
+    compact::{VecMap, VecSet},
+    error_text::ErrorText,
+    schema::{JsonText, Schema, Transcoder},
+};
+use mosaik_net::declare::{Converter, Description, Place};
 use serde_json::{Value, json};
 use tracing::warn;
 
-use crate::{
-    compact::{VecMap, VecSet},
-    declare::{Converter, Description, Place},
-    error_text::ErrorText,
-    schema::{JsonText, Schema, Transcoder},
-    topics::state::block::Layout,
-};
+use crate::topics::state::block::Layout;
 
 /// The stored schemas, by the ids of their layouts.
 #[derive(Default)]

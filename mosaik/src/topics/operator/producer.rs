@@ -4,28 +4,28 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream::FuturesUnordered};
-
-use super::{checks::Checks, connection::Connection, view::OperatorError};
-use crate::{
-    declare::{EncodedMessage, Verdict},
+use mosaik_base::{
     rt,
     schema::{FullSchema, Schema},
-    streams::Key,
-    topics::{
-        client::{
-            batcher::{Batcher, OnceKey, Queued},
-            codec::Codec,
-            writer::Writer,
-        },
-        error::AppendError,
-        message::Request,
-        sent::Sent,
-        state::{
-            append::Append,
-            block::{Layout, MAX_DATUM, Record},
-            once::{AppendOnce, KeyUse},
-            position::{Hash, TopicPosition, shortened},
-        },
+};
+use mosaik_net::declare::{EncodedMessage, Verdict};
+use mosaik_streams::Key;
+
+use super::{checks::Checks, connection::Connection, view::OperatorError};
+use crate::topics::{
+    client::{
+        batcher::{Batcher, OnceKey, Queued},
+        codec::Codec,
+        writer::Writer,
+    },
+    error::AppendError,
+    message::Request,
+    sent::Sent,
+    state::{
+        append::Append,
+        block::{Layout, MAX_DATUM, Record},
+        once::{AppendOnce, KeyUse},
+        position::{Hash, TopicPosition, shortened},
     },
 };
 

@@ -2,16 +2,13 @@
 
 use std::{fmt::Display, ops::RangeInclusive, time::SystemTime};
 
+use mosaik_base::{compact::Order as _, id::PeerId};
 use serde::{Serialize, Serializer};
 
-use crate::{
-    compact::Order as _,
-    id::PeerId,
-    topics::{
-        message::{Holdings, Start},
-        state::{limits::Limits, log::SegmentId, position::TopicPosition},
-        summary::Summary,
-    },
+use crate::topics::{
+    message::{Holdings, Start},
+    state::{limits::Limits, log::SegmentId, position::TopicPosition},
+    summary::Summary,
 };
 
 /// The state of a topic at one moment.

@@ -2,13 +2,12 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use crate::{
-    compact::Order as _,
-    topics::state::{
-        queue_notes::{self, Notes},
-        share::{Share, StoredJob},
-        upkeep::Results,
-    },
+use mosaik_base::compact::Order as _;
+
+use crate::topics::state::{
+    queue_notes::{self, Notes},
+    share::{Share, StoredJob},
+    upkeep::Results,
 };
 
 /// The changes that one commit stores.

@@ -13,20 +13,18 @@ use std::{
     time::Duration,
 };
 
+use mosaik_base::{compact::VecMap, wire};
+use mosaik_streams::{AbandonReason, Suspicion};
+
 use super::{
     backlog::{Backlog, Job, Millis, Origin, Place, millis},
     batch::{Batch, Burial},
     exchange::{Answer, Demand, End, Greeting, LEASE, Report, Try},
     worker_view::{Presence, Trial, WorkerView},
 };
-use crate::{
-    compact::VecMap,
-    streams::{AbandonReason, Suspicion},
-    topics::state::{
-        limits::Capacity,
-        share::{Share, StoredJob},
-    },
-    wire,
+use crate::topics::state::{
+    limits::Capacity,
+    share::{Share, StoredJob},
 };
 
 /// The most jobs that a leader knows of one queue. They take up to 28 MiB, with their stored due times.

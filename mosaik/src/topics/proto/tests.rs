@@ -3,6 +3,7 @@
 use std::{assert_matches, time::Duration};
 
 use bytes::Bytes;
+use mosaik_streams::{Key, Outcome, Terms};
 
 use super::{
     dispatcher::{Dispatcher, MAX_JOBS},
@@ -10,7 +11,6 @@ use super::{
 };
 use crate::{
     groups::Ctx,
-    streams::{Key, Outcome, Terms},
     topics::state::{
         limits::Capacity,
         log::{Command as _, Log},

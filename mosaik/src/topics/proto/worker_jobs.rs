@@ -9,11 +9,10 @@ use std::{
     time::Duration,
 };
 
+use mosaik_streams::{AbandonReason, Blame, Outcome, Terms, retry_delay};
+
 use super::exchange::{Answer, Demand, End, Greeting, LEASE, Lane, Report, Try};
-use crate::{
-    streams::{AbandonReason, Blame, Outcome, Terms, retry_delay},
-    topics::state::share::StoredJob,
-};
+use crate::topics::state::share::StoredJob;
 
 /// A worker gives up this much of its lease, because its clock may be slower than the leader's.
 const DRIFT: Duration = Duration::from_millis(100);

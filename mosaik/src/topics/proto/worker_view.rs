@@ -5,11 +5,12 @@ use std::{
     time::Duration,
 };
 
+use mosaik_streams::{Standing, Suspicion};
+
 use super::{
     backlog::{Millis, millis},
     exchange::Demand,
 };
-use crate::streams::{Standing, Suspicion};
 
 /// A trial waits this long for the worker's other jobs. A suspect then keeps further jobs away for as long. So no long job stops a queue.
 const TRIAL: Millis = 5_000;

@@ -10,6 +10,7 @@
 
 use std::{any::Any, collections::BTreeSet};
 
+use mosaik_base::wire::{self, DecodeError, EncodeError, Unwritable};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -19,12 +20,9 @@ use super::{
     queue_upkeep::QueueUpkeep,
     runs::{AppendInRun, Runs},
 };
-use crate::{
-    groups::{
-        layer::{Level, Levels, typed, typed_mut},
-        number,
-    },
-    wire::{self, DecodeError, EncodeError, Unwritable},
+use crate::groups::{
+    layer::{Level, Levels, typed, typed_mut},
+    number,
 };
 
 /// The format levels of every durable topic.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use mosaik_base::wire::Payload;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -13,7 +14,6 @@ use super::{
 use crate::{
     groups::Ctx,
     outbox::{Envelope, Receipt},
-    wire::Payload,
 };
 
 /// The most bytes of all layouts together, and of a batch beside one message. With both limits, a segment fits one frame.

@@ -1,17 +1,16 @@
 //! The messages of one command, and the schema in which they were written.
 
 use bytes::Bytes;
+use mosaik_base::{
+    error_text::{ErrorText, error_text},
+    schema::{FullSchema, Schema, leaf::Outline},
+    wire,
+};
+use mosaik_streams::Key;
 use serde::{Deserialize, Serialize};
 
 use super::position::{Hash, TopicPosition, shortened};
-use crate::{
-    error_text::{ErrorText, error_text},
-    groups::number,
-    outbox::LinkId,
-    schema::{FullSchema, Schema, leaf::Outline},
-    streams::Key,
-    wire,
-};
+use crate::{groups::number, outbox::LinkId};
 
 /// The largest encoded message of a durable topic, in bytes: 4 MiB.
 pub const MAX_DATUM: usize = 4 << 20;

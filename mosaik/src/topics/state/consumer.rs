@@ -1,5 +1,6 @@
 //! The commands of named consumers and of workers.
 
+use mosaik_base::error_text::{ErrorText, error_text};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -8,10 +9,7 @@ use super::{
     position::TopicPosition,
     share::Share,
 };
-use crate::{
-    error_text::{ErrorText, error_text},
-    groups::Ctx,
-};
+use crate::groups::Ctx;
 
 const MAX_CONSUMERS: usize = 4096;
 pub(crate) const MAX_SHARES: usize = 64;

@@ -12,6 +12,8 @@ use std::{
 
 use bytes::Bytes;
 use imbl::OrdMap;
+use mosaik_base::wire;
+use mosaik_streams::Key;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{
@@ -21,7 +23,7 @@ use super::{
     log::{Command, Log},
     position::{Hash, shortened},
 };
-use crate::{groups::Ctx, streams::Key, wire};
+use crate::groups::Ctx;
 
 /// The most blocks that one [`AppendDue`] appends.
 const MAX_BLOCKS: usize = 256;

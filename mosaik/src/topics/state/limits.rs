@@ -2,9 +2,8 @@
 
 use std::{collections::VecDeque, time::Duration};
 
+use mosaik_base::error_text::ErrorText;
 use serde::{Deserialize, Serialize};
-
-use crate::error_text::ErrorText;
 
 /// The least and the greatest `retain_bytes`: 64 KiB and 1 TiB. The greatest bounds the manifest.
 pub(crate) const RETAIN_BYTES: (u64, u64) = (64 << 10, 1 << 40);

@@ -25,6 +25,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use mosaik_base::rt::Instant;
 use rand::RngExt as _;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -37,7 +38,7 @@ use super::{
     share::Share,
     tail::Tail,
 };
-use crate::{groups::Ctx, outbox::Inbox, rt::Instant};
+use crate::{groups::Ctx, outbox::Inbox};
 
 /// With this number of segments in the tail, a majority of the voters suffices for a release. At twice as many, producers wait.
 const PRESSING_SEGMENTS: u64 = 4;

@@ -1,5 +1,6 @@
 //! The commands of operators.
 
+use mosaik_base::rt;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -9,7 +10,7 @@ use super::{
     queue_notes,
     share::Share,
 };
-use crate::{groups::Ctx, rt};
+use crate::groups::Ctx;
 
 /// A pin lapses after this time on the age clock, in milliseconds. That is at least 90 s after its last renewal.
 const PIN_LEASE: u64 = 120_000;

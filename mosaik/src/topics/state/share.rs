@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use mosaik_base::id::PeerId;
+use mosaik_streams::Key;
 use serde::{Deserialize, Serialize};
 
 use super::limits::Capacity;
-use crate::{id::PeerId, streams::Key};
 
 /// The number of worker nodes that a share remembers. A forgotten node registers again.
 const MAX_WORKERS: usize = 1024;

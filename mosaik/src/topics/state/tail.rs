@@ -9,6 +9,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
+use mosaik_base::rt::lock;
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     ser::{Error as _, SerializeSeq as _},
@@ -18,7 +19,6 @@ use super::{
     block::Block,
     position::{Hash, TopicPosition},
 };
-use crate::rt::lock;
 
 /// Consecutive blocks outside the memory.
 pub(crate) trait Spilled: fmt::Debug + Send + Sync {
@@ -324,10 +324,10 @@ impl<'de> Deserialize<'de> for Tail {
 
 #[cfg(test)]
 mod tests {
+    use mosaik_base::wire;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::wire;
 
     impl Spilled for Vec<Block> {
         fn load(&self) -> io::Result<Vec<Block>> {

@@ -5,7 +5,7 @@
 //! member that is further. The seal of a small state has a digest of the whole state. A large state has one only at a
 //! *mark*.
 //!
-//! The model shares no code with the library, whose seals are in `mosaik/src/groups/proto/seal.rs`.
+//! The model shares no code with the library, whose seals are in `mosaik/groups/src/proto/seal.rs`.
 //!
 //! Each test names the promises that its scenario can break, and the search must find exactly those. So the tests state
 //! the limits of the protocol, and keep a counterexample for each of its rules.

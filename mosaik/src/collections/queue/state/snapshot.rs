@@ -2,19 +2,16 @@
 
 use std::sync::Arc;
 
+use mosaik_base::{error_text::ErrorText, wire::Window};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::{Limit, QueuePosition, QueueState, Queued};
-use crate::{
-    collections::state::{
-        Key, Value,
-        codec::{self, Ascending, Each, Gather, Gathered, InvalidSnapshot, Newest},
-        shared::Stamped,
-        stamp::Stamp,
-        table::HashTrie,
-    },
-    error_text::ErrorText,
-    wire::Window,
+use crate::collections::state::{
+    Key, Value,
+    codec::{self, Ascending, Each, Gather, Gathered, InvalidSnapshot, Newest},
+    shared::Stamped,
+    stamp::Stamp,
+    table::HashTrie,
 };
 
 /// Encodes the stamp of the last change, the limit, then the items in `pop_min` order. Each item is

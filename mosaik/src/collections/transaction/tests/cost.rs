@@ -2,24 +2,22 @@
 
 use std::{cell::Cell, cmp::Ordering, sync::Arc, time::Duration};
 
+use mosaik_base::rt;
 use serde::{Deserialize, Serialize};
 
 use super::Write;
-use crate::{
-    collections::{
-        End, Limit, Map, PriorityQueue, Set, Vec as List,
-        map::{state::MapWrite, transaction::MapTransaction},
-        queue::{state::QueueWrite, transaction::PriorityQueueTransaction},
-        set::{state::SetWrite, transaction::SetTransaction},
-        state::{
-            State as _,
-            testing::{Replica, encode},
-        },
-        store_layout::Stored,
-        transaction::Draft,
-        vec::{state::VecWrite, transaction::VecTransaction},
+use crate::collections::{
+    End, Limit, Map, PriorityQueue, Set, Vec as List,
+    map::{state::MapWrite, transaction::MapTransaction},
+    queue::{state::QueueWrite, transaction::PriorityQueueTransaction},
+    set::{state::SetWrite, transaction::SetTransaction},
+    state::{
+        State as _,
+        testing::{Replica, encode},
     },
-    rt,
+    store_layout::Stored,
+    transaction::Draft,
+    vec::{state::VecWrite, transaction::VecTransaction},
 };
 
 type Queue<P> = PriorityQueue<P, u32, u8>;

@@ -2,17 +2,14 @@
 
 use std::sync::Arc;
 
-use super::{ImportError, ImportOffer, ImportRefused, ImportRoute, Importing, Mode};
-use crate::{
-    compact::Order as _,
-    groups::{
-        Groups,
-        admin::report::GroupReport,
-        schema::GroupSchema,
-        snapshot::export_file::{Export, ExportHeader},
-    },
-    id::PeerId,
+use mosaik_base::{compact::Order as _, id::PeerId};
+use mosaik_groups::{
+    schema::GroupSchema,
+    snapshot::export_file::{Export, ExportHeader},
 };
+
+use super::{ImportError, ImportOffer, ImportRefused, ImportRoute, Importing, Mode};
+use crate::groups::{Groups, admin::report::GroupReport};
 
 impl GroupReport {
     /// The online members that two majorities confirm, the most up-to-date member first. With `or_waiting`, also

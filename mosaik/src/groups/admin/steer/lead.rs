@@ -2,16 +2,17 @@
 
 use std::{collections::BTreeSet, future::ready, time::Duration};
 
-use super::message::{Answer, Failure, Outcome};
-use crate::{
-    groups::{
-        member::local_member::{GoalRequest, LocalMember, Progress},
-        proto::membership::Goal,
-        raft::Node,
-    },
+use mosaik_base::{
     id::MemberId,
     rt::{self, join_all},
 };
+use mosaik_groups::{
+    member::local_member::{GoalRequest, LocalMember, Progress},
+    proto::membership::Goal,
+    raft::Node,
+};
+
+use super::message::{Answer, Failure, Outcome};
 
 /// Time limit for one attempt.
 pub(super) const ATTEMPT: Duration = Duration::from_secs(10);

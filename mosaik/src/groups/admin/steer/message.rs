@@ -1,11 +1,8 @@
 //! The orders that steer a group, and their answers.
 
+use mosaik_base::id::PeerId;
+use mosaik_groups::{common::error::Refusal, proto::membership::Goal};
 use serde::{Deserialize, Serialize};
-
-use crate::{
-    groups::{common::error::Refusal, proto::membership::Goal},
-    id::PeerId,
-};
 
 /// The group to which an operator addresses [`Order::Seal`] for a node that announces no group.
 pub(in crate::groups::admin) const NO_GROUP: &str = "";

@@ -3,6 +3,16 @@
 use std::collections::BTreeSet;
 
 use futures::{StreamExt as _, future::BoxFuture, stream};
+use mosaik_base::{
+    compact::VecMap,
+    id::{GroupId, PeerId},
+    status::{suggest, text::escaped},
+};
+use mosaik_groups::{
+    common::{error::Refusal, options},
+    proto::membership::Goal,
+    supervisor::control::TaskControl,
+};
 use tokio::sync::oneshot;
 
 use super::{
@@ -13,20 +23,12 @@ use super::{
     seal::seal,
     undo::undo,
 };
-use crate::{
-    compact::VecMap,
-    groups::{
-        Groups,
-        admin::{
-            ask::Unanswered,
-            report::{GroupReport, ReportError},
-        },
-        common::{error::Refusal, options},
-        proto::membership::Goal,
-        supervisor::control::TaskControl,
+use crate::groups::{
+    Groups,
+    admin::{
+        ask::Unanswered,
+        report::{GroupReport, ReportError},
     },
-    id::{GroupId, PeerId},
-    status::{suggest, text::escaped},
 };
 
 /// A group after a transfer, a removal or a drain.

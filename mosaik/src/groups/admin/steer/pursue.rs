@@ -5,22 +5,19 @@
 
 use std::time::Duration;
 
-use super::message::{Answer, Failure, NO_GROUP, Order, Outcome};
-use crate::{
-    groups::{
-        admin::{
-            ask::{self, Unanswered},
-            client::{AskError, MemberClient},
-            report::MemberReport,
-            request::Steer,
-        },
-        common::error::Refusal,
-        member::peers::PeerTable,
-        proto::membership::Goal,
-    },
+use mosaik_base::{
     id::{GroupId, PeerId},
     rt::{self, Instant},
     status::suggest,
+};
+use mosaik_groups::{common::error::Refusal, member::peers::PeerTable, proto::membership::Goal};
+
+use super::message::{Answer, Failure, NO_GROUP, Order, Outcome};
+use crate::groups::admin::{
+    ask::{self, Unanswered},
+    client::{AskError, MemberClient},
+    report::MemberReport,
+    request::Steer,
 };
 
 /// Maximum number of groups that one drain works on at a time.

@@ -1,16 +1,15 @@
 //! The sender of an order, and its rights.
 
-use super::message::Order;
-use crate::{
-    groups::{
-        member::{
-            local_member::LocalMember,
-            peers::{PeerConnection, PeerTable},
-        },
-        proto::membership::Goal,
+use mosaik_base::id::PeerId;
+use mosaik_groups::{
+    member::{
+        local_member::LocalMember,
+        peers::{PeerConnection, PeerTable},
     },
-    id::PeerId,
+    proto::membership::Goal,
 };
+
+use super::message::Order;
 
 #[derive(Clone, Copy, Debug)]
 pub(in crate::groups::admin) struct Requester {

@@ -9,6 +9,20 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
+use mosaik_base::{id::GroupId, status::suggest};
+use mosaik_groups::{
+    client::local_group::LocalGroup,
+    common::{
+        error::Unavailable,
+        hooks::Placer,
+        status::{GroupStatus, Phase},
+    },
+    member::{
+        local_member::{LocalMember, Notice},
+        peers::PeerTable,
+    },
+    proto::membership::Goal,
+};
 use tracing::info;
 
 use super::{
@@ -19,26 +33,9 @@ use super::{
     seal::seal,
     undo::undo,
 };
-use crate::{
-    groups::{
-        admin::{
-            ask,
-            request::{self, Steer},
-        },
-        client::local_group::LocalGroup,
-        common::{
-            error::Unavailable,
-            hooks::Placer,
-            status::{GroupStatus, Phase},
-        },
-        member::{
-            local_member::{LocalMember, Notice},
-            peers::PeerTable,
-        },
-        proto::membership::Goal,
-    },
-    id::GroupId,
-    status::suggest,
+use crate::groups::admin::{
+    ask,
+    request::{self, Steer},
 };
 
 impl request::Order for Steer {

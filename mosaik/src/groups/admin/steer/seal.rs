@@ -5,19 +5,15 @@
 //! another charter cannot, because this node may hold the only copy of its own charter.
 
 use futures::{StreamExt as _, future::BoxFuture, stream};
+use mosaik_base::id::GroupId;
+use mosaik_groups::member::peers::{Draining, PeerTable};
 
 use super::{
     message::{Answer, Failure, NO_GROUP, Outcome},
     pursue::{MAX_CONCURRENT, Pursuit},
     requester::Requester,
 };
-use crate::{
-    groups::{
-        admin::{ask, report::MemberReport},
-        member::peers::{Draining, PeerTable},
-    },
-    id::GroupId,
-};
+use crate::groups::admin::{ask, report::MemberReport};
 
 /// The number of groups that an error names.
 const MAX_NAMED: usize = 5;

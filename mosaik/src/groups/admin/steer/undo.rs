@@ -3,19 +3,17 @@
 //! A retired incarnation never runs Raft again. So each member starts again as it would after a restart of the process: it
 //! discards its log, and joins as a new member.
 
+use mosaik_base::id::GroupId;
+use mosaik_groups::{
+    common::{error::Refusal, status::Phase},
+    member::{local_member::Notice, peers::PeerTable},
+};
 use tracing::info;
 
 use super::{
     message::{Answer, Failure, NO_GROUP, Outcome},
     pursue::Pursuit,
     requester::Requester,
-};
-use crate::{
-    groups::{
-        common::{error::Refusal, status::Phase},
-        member::{local_member::Notice, peers::PeerTable},
-    },
-    id::GroupId,
 };
 
 /// Like [`undo`], for a requester that has proved no member's key.

@@ -11,30 +11,32 @@ use std::{
 
 use bytes::Bytes;
 use futures::FutureExt as _;
-
-use crate::{
-    declare::{Converter, Description, Place},
+use mosaik_base::{
     error_text::ErrorText,
-    groups::{
-        Groups,
-        api::{caller::Caller, follow::Reading},
-        client::{
-            session::{ClientSession, or_unavailable},
-            with_cursor,
-        },
-        common::{
-            error::{GroupError, Refusal, Unavailable},
-            options::Options,
-            principal::Principal,
-            status::{GroupStatus, Phase},
-        },
-        machine::Program,
-        message::client::Unanswered,
-        proto::{cursor::Cursor, journal::each_event},
-        schema::GroupSchema,
-    },
     rt::{self, Instant},
     schema::{FullSchema, JsonText, Schema, Transcoder},
+};
+use mosaik_groups::{
+    client::{
+        session::{ClientSession, or_unavailable},
+        with_cursor,
+    },
+    common::{
+        error::{GroupError, Refusal, Unavailable},
+        options::Options,
+        principal::Principal,
+        status::{GroupStatus, Phase},
+    },
+    machine::Program,
+    message::client::Unanswered,
+    proto::{cursor::Cursor, journal::each_event},
+    schema::GroupSchema,
+};
+use mosaik_net::declare::{Converter, Description, Place};
+
+use crate::groups::{
+    Groups,
+    api::{caller::Caller, follow::Reading},
 };
 
 /// How long a client waits to be served by the leader itself.

@@ -1,12 +1,11 @@
 //! The notes of deletions, beside the other changes of the directory.
 
+use mosaik_base::id::PeerId;
+
 use super::*;
-use crate::{
-    id::PeerId,
-    keyed::proto::{
-        directory::{Step, Terms},
-        duty::{Export, Record, Stage},
-    },
+use crate::keyed::proto::{
+    directory::{Step, Terms},
+    duty::{Export, Record, Stage},
 };
 
 const KEY: &str = "7";

@@ -2,8 +2,10 @@
 
 use std::assert_matches;
 
+use mosaik_base::wire;
+
 use super::*;
-use crate::{topics::state::position::TopicPosition, wire};
+use crate::topics::state::position::TopicPosition;
 
 fn member(number: u8) -> MemberId {
     MemberId {

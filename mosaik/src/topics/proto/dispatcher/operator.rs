@@ -6,18 +6,17 @@
 
 use std::time::Duration;
 
+use mosaik_base::error_text::{ErrorText, error_text};
+
 use super::Dispatcher;
-use crate::{
-    error_text::{ErrorText, error_text},
-    topics::{
-        proto::{
-            backlog::Place,
-            batch::Burial,
-            exchange::Try,
-            orders::{JobFacts, JobState},
-        },
-        state::share::{Share, StoredJob},
+use crate::topics::{
+    proto::{
+        backlog::Place,
+        batch::Burial,
+        exchange::Try,
+        orders::{JobFacts, JobState},
     },
+    state::share::{Share, StoredJob},
 };
 
 const CANCELLED: &str = "an operator has cancelled the job";

@@ -12,7 +12,7 @@ use mosaik_tests::{groups::rests, machines::Counter, simulated};
 
 use crate::{
     groups::quiesce::AWAKE,
-    outbox::site::{SIMULATION, WAIT, require},
+    waits::{SIMULATION, WAIT, require},
 };
 
 const GROUPS: usize = 2 * AWAKE;

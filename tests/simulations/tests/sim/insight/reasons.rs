@@ -1,10 +1,6 @@
 //! When the cause of a wait is known, warnings and `explain()` name the cause.
 
-use std::{
-    assert_matches, io,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{assert_matches, io, sync::Arc, time::Duration};
 
 use mosaik::{
     Group, Network,
@@ -15,64 +11,16 @@ use mosaik::{
     streams::Event,
 };
 use mosaik_tests::{build_on, machines::Counter, simulated, within};
-use tracing_subscriber::{fmt::MakeWriter, util::SubscriberInitExt as _};
+
+use crate::log::{Log, capture};
 
 /// Several times the delay after which a wait is logged.
 const LONG: Duration = Duration::from_secs(30);
-
-/// The log output of this thread.
-#[derive(Clone, Default)]
-pub(crate) struct Log(Arc<Mutex<Vec<u8>>>);
-
-impl Log {
-    /// The lines that contain `words`.
-    pub(crate) fn lines(&self, words: &str) -> Vec<String> {
-        let text = String::from_utf8_lossy(&self.0.lock().unwrap()).into_owned();
-        let lines = text.lines().filter(|line| line.contains(words));
-        lines.map(ToOwned::to_owned).collect()
-    }
-
-    /// The warning lines that contain `words`.
-    pub(crate) fn warnings(&self, words: &str) -> Vec<String> {
-        let mut lines = self.lines(words);
-        lines.retain(|line| line.contains("WARN"));
-        lines
-    }
-}
-
-impl io::Write for Log {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.lock().unwrap().extend_from_slice(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-impl<'a> MakeWriter<'a> for Log {
-    type Writer = Self;
-
-    fn make_writer(&'a self) -> Self {
-        self.clone()
-    }
-}
 
 /// Runs a scenario in a new world and captures its log output.
 fn logged<F: Future<Output = ()>>(scenario: impl FnOnce(Arc<World>, Log) -> F) {
     let world = Arc::new(World::new(1));
     capture(|log| world.run(scenario(world.clone(), log)));
-}
-
-/// Captures the log output of this thread while `run` runs.
-pub(crate) fn capture(run: impl FnOnce(Log)) {
-    let log = Log::default();
-    // With only one subscriber, `tracing` lets a thread without a subscriber disable a call site for all.
-    let _second = tracing_subscriber::registry().set_default();
-    let subscriber = tracing_subscriber::fmt().with_writer(log.clone());
-    let _logging = subscriber.with_ansi(false).finish().set_default();
-    run(log);
 }
 
 /// The cause that `explain()` begins with.

@@ -1,6 +1,6 @@
 //! A group on hosts of its own, and the steps of its operator.
 
-use std::{cell::RefCell, collections::BTreeMap, fmt::Debug, time::Duration};
+use std::{cell::RefCell, collections::BTreeMap, time::Duration};
 
 use mosaik::{
     Builder, Group, Network,
@@ -9,14 +9,9 @@ use mosaik::{
     outbox::operator::Operator,
     sim::{Host, World},
 };
-use mosaik_tests::{Simulation, Wait, build_on};
+use mosaik_tests::build_on;
 
-pub(crate) const SIMULATION: Simulation = Simulation::lasting(3 * 3600);
-pub(crate) const WAIT: Wait = Wait::secs(90).every_millis(1).backing_off();
-
-pub(crate) fn require(holds: bool, state: impl Debug) -> Result<(), String> {
-    holds.then_some(()).ok_or_else(|| format!("{state:?}"))
-}
+pub(crate) use crate::waits::{SIMULATION, WAIT, require};
 
 #[track_caller]
 pub(crate) fn check_words(text: impl ToString, words: &str) {

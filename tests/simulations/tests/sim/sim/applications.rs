@@ -11,7 +11,7 @@ use futures::FutureExt as _;
 use mosaik::sim::{External, NoAnswer, World};
 use mosaik_tests::simulated;
 
-use crate::insight::reasons::capture;
+use crate::log::capture;
 
 const SECOND: Duration = Duration::from_secs(1);
 

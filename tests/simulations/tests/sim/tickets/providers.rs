@@ -131,7 +131,7 @@ fn es512_is_refused_by_name() {
         assert!(said.contains("ES512, which is not supported"), "{said}");
     });
     let set = JwtKeySet::from_json(r#"{"keys":[{"kty":"EC","crv":"P-521"}]}"#);
-    let pem = include_str!("../../../../../mosaik/src/tickets/jwt/keys/p521.pub.pem");
+    let pem = include_str!("../../../../../mosaik/net/src/tickets/jwt/keys/p521.pub.pem");
     for error in [
         set.unwrap_err(),
         Jwt::public_key(Algorithm::Es384, pem).unwrap_err(),

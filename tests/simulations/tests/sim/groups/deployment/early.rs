@@ -8,7 +8,7 @@ use super::{
     programs::{Orders, Reply, StoreReader, store_reader},
     *,
 };
-use crate::insight::reasons::capture;
+use crate::log::capture;
 
 macro_rules! desks {
     ($($handle:ty),+) => {$(

@@ -3,7 +3,7 @@
 use mosaik_tests::{machines::Ledger, simulate, until};
 
 use super::*;
-use crate::insight::reasons::capture;
+use crate::log::capture;
 
 const MISSING: &str = "a voter is missing";
 

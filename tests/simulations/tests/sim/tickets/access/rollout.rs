@@ -6,7 +6,7 @@ use mosaik::Network;
 use mosaik_tests::within;
 
 use super::site::*;
-use crate::insight::reasons::capture;
+use crate::log::capture;
 
 #[test]
 fn steering_answers_truly_while_secrets_differ() {

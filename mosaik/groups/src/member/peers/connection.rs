@@ -1,0 +1,259 @@
+//! A connection to one peer, shared by all groups.
+
+use std::{
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use mosaik_base::{
+    id::GroupId,
+    rt::{self, Instant, lock},
+};
+use mosaik_net::transport::{CloseCode, Connection, Halves, tcp::TcpCarrier};
+use tokio::sync::mpsc;
+use tracing::debug;
+
+use super::{
+    admission::Admissions,
+    operator_proof::{OperatorProof, OperatorSecret},
+    ping::PingTracker,
+    round_trip::RoundTrips,
+};
+use crate::{
+    common::{error::Refusal, keys::GroupKeys},
+    leader::peer_clocks::Clocks,
+    message::{
+        client::{self, End},
+        peer::{Control, Kind, Presence, proof},
+    },
+    raft::Purpose,
+};
+
+/// A connection whose control stream is open. Clones share it.
+#[derive(Clone, Debug)]
+pub struct PeerConnection {
+    pub connection: Connection,
+    /// Keying material that only the two ends know.
+    session: [u8; 32],
+    control: mpsc::Sender<Control>,
+    clocks: Clocks,
+    tcp: Arc<TcpCarrier>,
+    /// When the last control message arrived.
+    last_contact: Arc<Mutex<Instant>>,
+    pings: PingTracker,
+    round_trips: Arc<Mutex<RoundTrips>>,
+    /// The groups that the peer's tickets authorize.
+    pub admissions: Arc<Admissions>,
+    pub operator: Arc<OperatorProof>,
+    pub(super) uses: Uses,
+    /// Keeps the connection open, if this handle came from `in_use`.
+    in_use: Option<Arc<Use>>,
+}
+
+impl PeerConnection {
+    pub(super) fn new(
+        connection: Connection,
+        session: [u8; 32],
+        control: mpsc::Sender<Control>,
+        clocks: Clocks,
+        admissions: Admissions,
+        tcp: Arc<TcpCarrier>,
+        secret: Option<&OperatorSecret>,
+    ) -> Self {
+        Self {
+            operator: Arc::new(OperatorProof::new(secret, connection.clone(), &session)),
+            connection,
+            session,
+            control,
+            clocks,
+            tcp,
+            last_contact: Arc::new(Mutex::new(rt::now())),
+            pings: PingTracker::default(),
+            round_trips: Arc::default(),
+            admissions: Arc::new(admissions),
+            uses: Uses::default(),
+            in_use: None,
+        }
+    }
+
+    /// Distinguishes `connection` from other connections to the same peer.
+    pub(crate) fn is_on(&self, connection: &Connection) -> bool {
+        self.connection.stable_id() == connection.stable_id()
+    }
+
+    /// Lets the streams of entries and of forwarded calls move to TCP. Both ends call this after the header.
+    /// Heartbeats and votes stay on QUIC, so a stalled socket causes no election.
+    pub(crate) fn carry(&self, kind: &Kind, halves: Halves) -> Halves {
+        match kind {
+            Kind::Raft(Purpose::Append) | Kind::Forward => self.carry_bulk(halves),
+            _ => halves,
+        }
+    }
+
+    /// Lets a stream move to TCP. Both ends call this at the same byte.
+    pub fn carry_bulk(&self, halves: Halves) -> Halves {
+        self.tcp.carry(&self.connection, halves)
+    }
+
+    /// Lets the stream of a client move to TCP. Many clients still leave sockets to the streams between members.
+    ///
+    /// Gain in `tests/compare`, row "one send after another, p50": 1.69 ms with TCP, 1.98 ms without. Appends gain a tenth.
+    pub(crate) fn carry_client(&self, halves: Halves) -> Halves {
+        let tcp = TcpCarrier::clone(&self.tcp).leaving_half().leaving_port();
+        tcp.carry(&self.connection, halves)
+    }
+
+    /// Returns a handle that prevents the connection from being closed as idle.
+    pub(super) fn in_use(mut self) -> Self {
+        self.in_use = Some(Arc::new(self.uses.begin()));
+        self
+    }
+
+    /// The shortest known round-trip time, which approximates the latency when neither side is
+    /// busy.
+    pub(crate) fn round_trip(&self) -> Option<Duration> {
+        let answered = self.clocks.round_trip(&self.connection.peer());
+        answered.into_iter().chain(self.connection.rtt()).min()
+    }
+
+    /// The present round trip, if the peer answers. Each call may send a ping, which keeps the value current.
+    pub fn probe(&self) -> Option<Duration> {
+        let mut round_trips = lock(&self.round_trips);
+        if round_trips.is_due() {
+            self.ping(&mut round_trips);
+        }
+        round_trips.current()
+    }
+
+    /// The shortest of the last [probes](Self::probe), if the peer answers.
+    pub(crate) fn fastest_probe(&self) -> Option<Duration> {
+        lock(&self.round_trips).fastest()
+    }
+
+    pub(super) fn on_echo(&self, question: u64) {
+        self.pings.acknowledge(question);
+        let mut round_trips = lock(&self.round_trips);
+        if round_trips.on_answer(question) {
+            self.ping(&mut round_trips);
+        }
+    }
+
+    fn ping(&self, round_trips: &mut RoundTrips) {
+        let question = self.pings.ask();
+        round_trips.on_sent(question);
+        self.send(Control::Echo { question });
+    }
+
+    /// When the last control message arrived.
+    pub(crate) fn last_contact(&self) -> Instant {
+        *lock(&self.last_contact)
+    }
+
+    pub(super) fn record_contact(&self) {
+        *lock(&self.last_contact) = rt::now();
+    }
+
+    /// Queues a control message. Closes the connection if the queue is full.
+    pub fn send(&self, message: Control) {
+        if let Err(mpsc::error::TrySendError::Full(_)) = self.control.try_send(message) {
+            debug!(peer = %self.connection.peer().short(), "control message queue is full");
+            let reason = "the peer does not read control messages";
+            self.connection.close(CloseCode::TooSlow, reason);
+        }
+    }
+
+    /// Checks that the peer's presence proves one of `keys`.
+    pub(crate) fn check_key(&self, keys: &GroupKeys, presence: &Presence) -> Result<(), Refusal> {
+        let is_dialer = !self.connection.dialed();
+        let key = keys.find(|key| {
+            proof(key, &self.session, is_dialer, presence.group, presence.boot) == presence.proof
+        });
+        self.admissions.record_proof(key.ok_or(Refusal::Key)?);
+        Ok(())
+    }
+
+    /// The proof with which this end of a stream shows that it knows `key`.
+    pub fn proof_as(&self, key: &[u8; 32], end: End, group: GroupId) -> [u8; 32] {
+        self.prover().prove(key, end, group)
+    }
+
+    /// Whether the peer has made its `proof` for a stream with `key`.
+    pub fn is_proof(&self, proof: [u8; 32], key: &[u8; 32], end: End, group: GroupId) -> bool {
+        self.prover().accepts(proof, key, end, group)
+    }
+
+    fn prover(&self) -> client::Prover {
+        client::Prover {
+            session: self.session,
+            is_dialer: self.connection.dialed(),
+        }
+    }
+
+    /// The key with which the peer has made its `proof` for a stream, if that key is one of `keys`.
+    pub fn proved_key(
+        &self,
+        keys: &GroupKeys,
+        proof: [u8; 32],
+        end: End,
+        group: GroupId,
+    ) -> Option<[u8; 32]> {
+        let key = keys.find(|key| self.is_proof(proof, key, end, group))?;
+        self.admissions.record_proof(key);
+        Some(key)
+    }
+
+    pub(super) fn own_proof(&self, key: &[u8; 32], group: GroupId, boot: u64) -> [u8; 32] {
+        proof(key, &self.session, self.connection.dialed(), group, boot)
+    }
+
+    /// Waits until the peer has received all earlier messages or has disconnected.
+    pub async fn flush(&self) {
+        let question = self.pings.ask();
+        let mut acked = self.pings.subscribe();
+        self.send(Control::Echo { question });
+        tokio::select! {
+            biased;
+            // `self` owns the sender, so this cannot fail.
+            Ok(_) = acked.wait_for(|acked| *acked >= question) => {}
+            _ = self.connection.closed() => {}
+        }
+    }
+}
+
+/// Counts the uses of a connection by clients and operators. Clones share the counts.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Uses(Arc<Counts>);
+
+#[derive(Debug, Default)]
+struct Counts {
+    begun: AtomicU64,
+    active: AtomicUsize,
+}
+
+impl Uses {
+    /// Marks the connection as in use until the returned guard is dropped.
+    pub(super) fn begin(&self) -> Use {
+        self.0.begun.fetch_add(1, Ordering::AcqRel);
+        self.0.active.fetch_add(1, Ordering::AcqRel);
+        Use(self.0.clone())
+    }
+
+    /// Returns the total number of uses if the connection is idle now.
+    pub(super) fn idle(&self) -> Option<u64> {
+        let begun = self.0.begun.load(Ordering::Acquire);
+        (self.0.active.load(Ordering::Acquire) == 0).then_some(begun)
+    }
+}
+
+/// Keeps a connection open.
+#[derive(Debug)]
+pub(super) struct Use(Arc<Counts>);
+
+impl Drop for Use {
+    fn drop(&mut self) {
+        self.0.active.fetch_sub(1, Ordering::AcqRel);
+    }
+}

@@ -1,0 +1,239 @@
+//! Typed frames over a stream.
+
+use std::marker::PhantomData;
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use mosaik_base::wire::{self, DecodeError, EncodeError, HEADER_LEN};
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::{CloseCode, Closed, Connection, RecvHalf, SendHalf};
+
+/// Bytes read ahead at first. Most links of an idle group never carry more.
+const MIN_READ_SIZE: usize = 512;
+/// Maximum bytes read ahead at once.
+const MAX_READ_SIZE: usize = 16 * 1024;
+/// The buffer for a large frame grows by at most this factor at once, so that a header alone reserves little memory.
+const MAX_GROWTH: usize = 64;
+
+/// A stream that carries frames of type `Tx` one way and `Rx` the other.
+#[derive(Debug)]
+pub struct Link<Tx, Rx> {
+    pub tx: LinkSender<Tx>,
+    pub rx: LinkReceiver<Rx>,
+}
+
+impl<Tx: Serialize, Rx: DeserializeOwned> Link<Tx, Rx> {
+    /// Opens a stream on `connection` whose frames are at most `limit` bytes.
+    pub async fn open(connection: &Connection, limit: usize) -> Result<Self, LinkError> {
+        Ok(Self::new(connection.open_bi().await?, limit))
+    }
+
+    /// Wraps a stream, with frames of at most `limit` bytes.
+    pub fn new((send, recv): (SendHalf, RecvHalf), limit: usize) -> Self {
+        Self::resume((send, (recv, BytesMut::new())), limit)
+    }
+
+    /// Like `new`, for a stream with bytes that were already read ahead.
+    pub fn resume((send, (recv, buffer)): Halves, limit: usize) -> Self {
+        Self {
+            tx: LinkSender {
+                half: send,
+                limit,
+                marker: PhantomData,
+            },
+            rx: LinkReceiver {
+                half: recv,
+                buffer,
+                read_size: MIN_READ_SIZE,
+                ended: false,
+                limit,
+                marker: PhantomData,
+            },
+        }
+    }
+}
+
+impl<Tx: Serialize, Rx> Link<Tx, Rx> {
+    /// Returns the raw stream and its read-ahead buffer, for switching to other frame types.
+    pub fn into_halves(self) -> Halves {
+        (self.tx.half, (self.rx.half, self.rx.buffer))
+    }
+}
+
+/// Both halves of a stream, with the read-ahead buffer.
+pub type Halves = (SendHalf, (RecvHalf, BytesMut));
+
+/// The sending direction of a link.
+#[derive(Debug)]
+pub struct LinkSender<T> {
+    half: SendHalf,
+    limit: usize,
+    marker: PhantomData<fn(T)>,
+}
+
+impl<T: Serialize> LinkSender<T> {
+    /// Sends one frame, waiting for room.
+    pub async fn send(&mut self, message: &T) -> Result<(), LinkError> {
+        let frame = wire::encode_frame(message, self.limit)?;
+        self.half.write_all(&frame).await
+    }
+
+    /// Sends the end marker and waits until the peer has acknowledged all data.
+    pub async fn finish(mut self) -> Result<(), LinkError> {
+        self.half.write_all(&wire::END).await?;
+        self.half.finish().await
+    }
+
+    /// Returns the raw half, for sending bytes that are already framed.
+    pub fn into_half(self) -> SendHalf {
+        self.half
+    }
+}
+
+impl<T> LinkSender<T> {
+    /// Sends one frame with a payload that needs no encoding, without copying it. The peer reads it with
+    /// [`LinkReceiver::recv_frame`].
+    pub async fn send_frame(&mut self, payload: Bytes) -> Result<(), LinkError> {
+        debug_assert!(!payload.is_empty(), "an empty frame is the end marker");
+        let len = payload.len();
+        let limit = self.limit;
+        if len > limit {
+            return Err(EncodeError::TooLarge { len, limit }.into());
+        }
+        let header = u32::try_from(len).map_err(|_| EncodeError::TooLarge { len, limit })?;
+        let header: [u8; HEADER_LEN] = header.to_le_bytes();
+        self.half
+            .write_chunks(&mut [Bytes::copy_from_slice(&header), payload])
+            .await
+    }
+}
+
+/// The receiving direction of a link.
+#[derive(Debug)]
+pub struct LinkReceiver<T> {
+    half: RecvHalf,
+    buffer: BytesMut,
+    /// Grows to the maximum once a read has filled it.
+    read_size: usize,
+    ended: bool,
+    limit: usize,
+    marker: PhantomData<fn() -> T>,
+}
+
+impl<T> LinkReceiver<T> {
+    /// The undecoded payload of the next frame, or `None` after the end marker. Cancel-safe.
+    ///
+    /// # Errors
+    /// [`LinkError::Truncated`] if the stream ends without the end marker.
+    pub async fn recv_frame(&mut self) -> Result<Option<Bytes>, LinkError> {
+        let Some(len) = self.fill().await? else {
+            return Ok(None);
+        };
+        self.buffer.advance(HEADER_LEN);
+        let frame = self.buffer.split_to(len);
+        // A log caches its latest entries. Without the copy, each small entry would keep a whole buffer alive.
+        Ok(Some(match len < MAX_READ_SIZE {
+            true => Bytes::copy_from_slice(&frame),
+            false => frame.freeze(),
+        }))
+    }
+
+    /// Returns this receiver if the caller has room for a frame. Otherwise waits forever, and shows the sender that
+    /// the stream is only paused.
+    pub async fn if_room(&mut self, has_room: bool) -> &mut Self {
+        if !has_room {
+            match self.half.pause().await {}
+        }
+        self
+    }
+
+    /// Whether the frames arrive over TCP.
+    pub fn is_tcp(&mut self) -> bool {
+        match &mut self.half {
+            RecvHalf::Layered(layer) => layer.is_tcp(),
+            _ => false,
+        }
+    }
+
+    /// Whether a part of the next frame has arrived.
+    pub fn is_within_frame(&self) -> bool {
+        !self.buffer.is_empty()
+    }
+
+    /// Reads until the buffer starts with a complete frame. Returns the payload length.
+    async fn fill(&mut self) -> Result<Option<usize>, LinkError> {
+        if self.ended {
+            return Ok(None);
+        }
+        loop {
+            let mut expected = 0;
+            if let Some((header, body)) = self.buffer.split_first_chunk::<HEADER_LEN>() {
+                let Some(len) = wire::frame_len(*header, self.limit)? else {
+                    self.ended = true;
+                    return Ok(None);
+                };
+                if body.len() >= len {
+                    return Ok(Some(len));
+                }
+                if len >= wire::MIN_SHARED {
+                    // A buffer that grows by doubling is copied again and again, and ends up twice as large as its frame.
+                    expected = (len - body.len()).min(body.len() * MAX_GROWTH);
+                }
+            }
+            self.buffer.reserve(expected + self.read_size);
+            match self.half.read_buf(&mut self.buffer).await? {
+                0 => return Err(LinkError::Truncated),
+                read if read >= self.read_size => self.read_size = MAX_READ_SIZE,
+                _ => {}
+            }
+        }
+    }
+}
+
+impl<T: DeserializeOwned> LinkReceiver<T> {
+    /// The next frame, or `None` after the end marker. Cancel-safe.
+    ///
+    /// # Errors
+    /// [`LinkError::Truncated`] if the stream ends without the end marker.
+    pub async fn recv(&mut self) -> Result<Option<T>, LinkError> {
+        let Some(len) = self.fill().await? else {
+            return Ok(None);
+        };
+        if len >= wire::MIN_SHARED {
+            self.buffer.advance(HEADER_LEN);
+            let frame = self.buffer.split_to(len).freeze();
+            return Ok(Some(wire::sharing(&frame, || wire::decode(&frame))?));
+        }
+        let value = wire::decode(&self.buffer[HEADER_LEN..HEADER_LEN + len]);
+        self.buffer.advance(HEADER_LEN + len);
+        Ok(Some(value?))
+    }
+
+    /// Returns the raw half and its read-ahead buffer, for switching to another framing.
+    pub fn into_half(self) -> (RecvHalf, BytesMut) {
+        (self.half, self.buffer)
+    }
+
+    /// Asks the peer to stop sending.
+    pub fn stop(&mut self, code: CloseCode) {
+        self.half.stop(code);
+    }
+}
+
+/// Why a link broke.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum LinkError {
+    #[error("connection closed: {0}")]
+    Connection(Closed),
+    /// The peer reset or stopped the stream.
+    #[error("stream closed by the peer: {0}")]
+    Stream(CloseCode),
+    /// The stream ended in the middle: the peer crashed or is faulty.
+    #[error("stream ended without its end mark")]
+    Truncated,
+    #[error(transparent)]
+    Decode(#[from] DecodeError),
+    #[error(transparent)]
+    Encode(#[from] EncodeError),
+}
