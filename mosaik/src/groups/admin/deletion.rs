@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use super::{ask::Unanswered, client::AskError, request::Delete, steer::NO_GROUP};
-use crate::{
-    groups::Groups,
+use mosaik_base::{
     id::{GroupId, PeerId},
     rt,
 };
+
+use super::{ask::Unanswered, client::AskError, request::Delete, steer::NO_GROUP};
+use crate::groups::Groups;
 
 /// The time that a node has to read or erase its logs, and to send its response.
 pub(super) const WORK: Duration = Duration::from_secs(120);
@@ -24,6 +24,8 @@ impl Groups {
             Err(AskError::Unanswered(Unanswered::TimedOut)) if rt::now() >= deadline => {
                 anyhow::bail!("no answer within {} s", WORK.as_secs())
             }
+            // The caller decides by this type whether it needs the node.
+            Err(AskError::Unanswered(why)) => Err(why.into()),
             answer => Ok(answer?),
         }
     }

@@ -214,6 +214,19 @@ fn deletion_needs_the_secret_on_both_sides() {
 }
 
 #[test]
+fn client_that_has_just_stopped_does_not_prevent_a_deletion() {
+    with_fleet(2, async |fleet| {
+        let member = join(&fleet.nodes[0], "sums", 1);
+        member.execute(1).await.unwrap();
+        drop(member);
+        drop_all(fleet, 2).await;
+        fleet.hosts[1].kill().await;
+        assert_eq!(fleet.nodes[0].discovery().catalog().len(), 1);
+        delete(fleet, "sums", &[]).await.unwrap();
+    });
+}
+
+#[test]
 #[ignore = "long"]
 fn queued_message_prevents_the_deletion() {
     const NAME: &str = "dropped receiver";
