@@ -3,21 +3,31 @@
 //! The text grows at its end, by the fields and variants that the type's errors name. If no text is found, the whole
 //! message falls back to JSON. So a change of this search changes schemas.
 
-use std::sync::Mutex;
+use std::{
+    cell::{Cell, RefCell},
+    collections::VecDeque,
+    sync::Mutex,
+};
 
 use serde::de::DeserializeOwned;
 
-use super::{codec::read, log::Outcome, tree::Node};
+use super::{
+    codec::read,
+    log::Outcome,
+    tree::{Node, quoted},
+};
 use crate::{
     compact::VecMap,
     rt,
-    schema::reader::{Readable, Wanted},
+    schema::reader::{Names, Readable, Wanted},
 };
 
 /// The most texts to try.
 const MAX_ATTEMPTS: usize = 4096;
 /// The most fields and variants of a text, which bounds the recursion.
 const MAX_MEMBERS: usize = 128;
+/// The most variants of one value for which a text is sought.
+const MAX_VARIANTS: usize = 512;
 
 /// Opens an object, to which later steps add fields.
 const OBJECT: &str = "{";
@@ -55,9 +65,68 @@ pub(crate) fn guessed(rust_name: &'static str) -> Option<String> {
 pub(super) fn search(read: &dyn Fn(&str) -> Outcome, attempts_left: usize) -> Option<String> {
     let mut search = Search {
         read,
+        values: &VALUES,
         attempts_left,
     };
     search.add_value(&Draft::default())
+}
+
+/// Texts that together hold each variant of the enums that a value requires.
+#[derive(Default)]
+pub(super) struct Variants {
+    pub(super) texts: Vec<String>,
+    pub(super) variants: Vec<&'static str>,
+}
+
+/// Repeats the [`search`] for each variant that the type's errors name. All searches together try at most `budget` texts.
+pub(super) fn search_variants(
+    read: &dyn Fn(&str) -> Outcome,
+    attempts: usize,
+    budget: &Cell<usize>,
+) -> Variants {
+    // Inside serde's buffer, a tag also takes the number of a variant. Only a string makes it name the variants.
+    let mut values = VALUES;
+    values.sort_by_key(|value| *value != r#""""#);
+    let mut found = Variants::default();
+    let mut known: Vec<Names> = Vec::new();
+    // Each search is restricted to one variant of each enum on the way to the newest one.
+    let mut restrictions = VecDeque::from([Vec::<(Names, usize)>::new()]);
+    while let Some(chosen) = restrictions.pop_front() {
+        let met = RefCell::new(Vec::new());
+        let restricted = |text: &str| {
+            budget.update(|left| left - 1);
+            let outcome = read(text);
+            let Err(Some(Wanted::Variant(names))) = outcome else {
+                return outcome;
+            };
+            met.borrow_mut().push(names);
+            match chosen.iter().find(|(of, _)| *of == names) {
+                // Inside a recursive variant, another variant must end the recursion.
+                Some(&(_, index)) if !text.contains(&quoted(names[index])) => {
+                    Err(Some(Wanted::Variant(&names[index..=index])))
+                }
+                _ => outcome,
+            }
+        };
+        let mut search = Search {
+            read: &restricted,
+            values: &values,
+            attempts_left: attempts.min(budget.get()),
+        };
+        let text = search.add_value(&Draft::default());
+        if !chosen.is_empty() {
+            found.texts.extend(text);
+        }
+        for names in met.into_inner() {
+            if !known.contains(&names) && found.variants.len() + names.len() <= MAX_VARIANTS {
+                known.push(names);
+                found.variants.extend(names);
+                let with_variant = |index| [&chosen[..], &[(names, index)]].concat();
+                restrictions.extend((0..names.len()).map(with_variant));
+            }
+        }
+    }
+    found
 }
 
 fn accepted_text(ty: Readable) -> Option<String> {
@@ -68,6 +137,7 @@ fn accepted_text(ty: Readable) -> Option<String> {
     };
     let mut search = Search {
         read: &read,
+        values: &VALUES,
         attempts_left: MAX_ATTEMPTS,
     };
     let empty = Draft::default();
@@ -112,6 +182,8 @@ impl Draft {
 
 struct Search<'a> {
     read: &'a dyn Fn(&str) -> Outcome,
+    /// The values to try, in this order.
+    values: &'a [&'a str],
     attempts_left: usize,
 }
 
@@ -121,8 +193,8 @@ impl Search<'_> {
         if draft.members.len() > MAX_MEMBERS {
             return None;
         }
-        VALUES
-            .into_iter()
+        self.values
+            .iter()
             .find_map(|value| self.attempt(draft, value, true))
     }
 

@@ -5,6 +5,7 @@
 
 use std::{
     any::type_name,
+    cell::Cell,
     hash::{DefaultHasher, Hasher as _},
     mem,
 };
@@ -21,6 +22,7 @@ use super::tree::{self, MAX_DEPTH, RAW_NUMBER, RAW_VALUE, WRAPPED};
 use crate::{
     compact::Order as _,
     error_text::{ErrorText, error_text},
+    rt,
     schema::reader::Mark,
     wire::Unwritable,
 };
@@ -40,6 +42,19 @@ impl Text {
         let json = tree::Node::parse(&self.json)?.sorted()?;
         Ok(Self { json, ..self })
     }
+}
+
+thread_local! {
+    /// The function that writes a type can pass nothing to its writer.
+    static SHOWS_SKIPPED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// While `write` runs, a field that `skip_serializing_if` leaves out is written as `null`. Only samples are written so.
+pub(super) fn showing_skipped<T>(write: impl FnOnce() -> T) -> Option<T> {
+    SHOWS_SKIPPED.set(true);
+    let written = rt::caught(write);
+    SHOWS_SKIPPED.set(false);
+    written.ok()
 }
 
 /// Writes a value. An error names the innermost field that has failed.
@@ -392,7 +407,7 @@ impl Serializer for &mut Writer {
 }
 
 macro_rules! compounds {
-    ($($compound:ident: $($method:ident($($name:ident)?) => $erased:ident),+;)+) => {$(
+    ($($compound:ident: $($method:ident($($name:ident)?) => $erased:ident),+ $(| $skip:ident)?;)+) => {$(
         impl $compound for &mut Writer {
             type Ok = ();
             type Error = Unwritable;
@@ -402,6 +417,15 @@ macro_rules! compounds {
                     self.$erased($($name,)? &value)
                 }
             )+
+
+            $(
+                fn $skip(&mut self, name: &'static str) -> Written {
+                    match SHOWS_SKIPPED.get() {
+                        true => self.field(name, &()),
+                        false => Ok(()),
+                    }
+                }
+            )?
 
             fn end(self) -> Written {
                 self.close()
@@ -416,6 +440,6 @@ compounds! {
     SerializeTupleStruct: serialize_field() => item;
     SerializeTupleVariant: serialize_field() => item;
     SerializeMap: serialize_key() => key, serialize_value() => value;
-    SerializeStruct: serialize_field(name) => field;
-    SerializeStructVariant: serialize_field(name) => field;
+    SerializeStruct: serialize_field(name) => field | skip_field;
+    SerializeStructVariant: serialize_field(name) => field | skip_field;
 }

@@ -8,7 +8,10 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use super::model::{Outline, Owner};
+use super::{
+    model::{Outline, Owner},
+    shapes::Replacement,
+};
 use crate::{
     error_text::ErrorText,
     schema::{
@@ -32,6 +35,23 @@ pub struct Misfit {
     pub is_certain: bool,
     /// Whether the reader has one field in the place of another.
     is_replacement: bool,
+}
+
+impl Misfit {
+    fn of_untraced(replacement: Replacement<'_>) -> Self {
+        let Replacement {
+            path,
+            written,
+            read,
+        } = replacement;
+        let text = replaced(path, written, read, "rename");
+        Self {
+            name: format!("{path}.{read}"),
+            text: format!("{text}; with `tag` or `flatten`, serde hides an alias from mosaik"),
+            is_certain: true,
+            is_replacement: true,
+        }
+    }
 }
 
 impl Outline {
@@ -71,6 +91,8 @@ impl Outline {
                 break;
             }
         }
+        let untraced = self.shapes.replacements(&reader.shapes);
+        comparison.misfits.extend(untraced.map(Misfit::of_untraced));
         comparison.misfits
     }
 }

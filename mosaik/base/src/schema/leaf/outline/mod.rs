@@ -8,9 +8,11 @@
 //! code must also work without it.
 //!
 //! [`trace`] finds the outline of a Rust type, and [`compare`] finds the values that another outline cannot read.
+//! [`shapes`] adds the little that can be known about opaque parts.
 
 mod compare;
 mod model;
+mod shapes;
 #[cfg(test)]
 mod tests;
 mod trace;

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::shapes::Shapes;
 use crate::{
     compact::{VecMap, VecSet},
     error_text::{ErrorText, error_text},
@@ -23,6 +24,9 @@ pub struct Outline {
     /// The opaque parts that are decimals. Only output needs them, so they are not saved with a program's schemas.
     #[serde(skip)]
     pub(super) decimals: VecSet<Ref>,
+    /// The fields of the opaque parts. If there are any, they are encoded after the decimals.
+    #[serde(skip)]
+    pub(super) shapes: Shapes,
 }
 
 /// The position of a struct or an enum in the table, and for a variant with named fields also its index.
@@ -48,21 +52,32 @@ pub(in crate::schema) struct Members {
 
 impl Outline {
     pub fn encode(&self) -> Vec<u8> {
-        wire::encode(self).expect("postcard can encode every outline")
+        match self.shapes.is_empty() {
+            true => wire::encode(self),
+            false => wire::encode(&(self, VecSet::<Ref>::new(), &self.shapes)),
+        }
+        .expect("postcard can encode every outline")
     }
 
     /// Like [`encode`](Self::encode), for a peer that prints values.
     pub fn encode_with_decimals(&self) -> Vec<u8> {
-        wire::encode(&(self, &self.decimals)).expect("postcard can encode every outline")
+        match self.shapes.is_empty() {
+            true => wire::encode(&(self, &self.decimals)),
+            false => wire::encode(&(self, &self.decimals, &self.shapes)),
+        }
+        .expect("postcard can encode every outline")
     }
 
     /// Reads an outline from a peer or from a file.
     pub fn decode(bytes: &[u8]) -> Result<Self, ErrorText> {
         let damaged = |why: ErrorText| error_text!("the outline of the JSON is damaged: {why}");
-        let (mut outline, rest) =
-            wire::decode_first::<Self>(bytes).map_err(|error| damaged(ErrorText::of(error)))?;
+        let undecodable = |error| damaged(ErrorText::of(error));
+        let (mut outline, mut rest) = wire::decode_first::<Self>(bytes).map_err(undecodable)?;
         if !rest.is_empty() {
-            outline.decimals = wire::decode(rest).map_err(|error| damaged(ErrorText::of(error)))?;
+            (outline.decimals, rest) = wire::decode_first(rest).map_err(undecodable)?;
+        }
+        if !rest.is_empty() {
+            outline.shapes = wire::decode(rest).map_err(undecodable)?;
         }
         outline.table.check().map_err(damaged)?;
         Ok(outline)
@@ -149,6 +164,12 @@ impl<'a> Cursor<'a> {
             (Type::Enum { variants, .. }, Some(index)) => Some(&variants[index].body),
             _ => None,
         }
+    }
+
+    /// Whether the table has all fields or variants of the value.
+    pub(super) fn lists_all_members(self) -> bool {
+        let members = self.outline.members.get(&self.owner);
+        members.is_some_and(|members| !members.is_partial)
     }
 
     /// Whether the value is a struct that certainly has no field with this name.

@@ -47,6 +47,26 @@ types! {
     enum Adjacent { Size(u64), Nothing }
     #[serde(tag = "type")]
     struct Labelled { qty: u64 }
+    #[serde(tag = "type")]
+    enum Event<F> { Ping, Sized { side: Side, qty: u64 }, Fill(F) }
+    #[serde(tag = "t", content = "c")]
+    enum AdjacentEvent<F> { Ping, Fill(F) }
+    struct Flattened<F> { id: u64, #[serde(flatten)] rest: F }
+    struct OnlyFlattened<F> { #[serde(flatten)] rest: F }
+    struct Memo { memo: Option<String> }
+    struct Note { note: Option<String> }
+    struct MemoAndNote { memo: Option<String>, note: Option<String> }
+    struct Kept { #[serde(rename = "memo")] note: Option<String> }
+    struct Sparse { #[serde(default, skip_serializing_if = "Option::is_none")] note: Option<String> }
+    struct SparseMemoAndNote { #[serde(skip_serializing_if = "Option::is_none")] memo: Option<String>, note: Option<String> }
+    #[serde(tag = "type")]
+    enum Tree<F> { Leaf, Pair { left: Box<Tree<F>>, #[serde(flatten)] rest: F } }
+    struct Sided<F> { side: Side, #[serde(flatten)] rest: F }
+    #[serde(tag = "type")]
+    enum Prepended { Noted(Note), Fill(Memo) }
+    #[serde(tag = "type")]
+    enum OnlyFill { Fill(Memo) }
+    struct Limits<const KEY: u8> { #[serde(default = "limits::<KEY>")] limits: BTreeMap<u8, u8> }
     struct Typed { r#type: String }
     struct Hidden { #[serde(rename(serialize = "size"), default)] qty: u64, price: Value }
     struct Held<T> { body: T }
@@ -77,6 +97,10 @@ impl TryFrom<String> for Never {
     fn try_from(_: String) -> Result<Self, Self::Error> {
         Err("no text will do")
     }
+}
+
+fn limits<const KEY: u8>() -> BTreeMap<u8, u8> {
+    BTreeMap::from([(KEY, 1)])
 }
 
 fn lenient<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
@@ -278,6 +302,42 @@ fn types_that_read_no_message_are_rejected() {
     check::<Fill, Defaulted>(&replaced("Defaulted", "qty", "size", "rename"));
     check::<Fill, Texted>("`Texted.qty` is written as u64, and read as str");
     check::<Fill, Closed>("`Closed.price` is written, and the reader denies unknown fields");
+}
+
+#[test]
+fn renamed_field_in_an_untraced_part_is_rejected() {
+    #[track_caller]
+    fn check<W: Message, R: Message>(path: &str, [old, new]: [&str; 2]) {
+        let why = outline::<W>().check_renames(&outline::<R>()).unwrap_err();
+        let expected = replaced(path, old, new, "rename");
+        assert!(why.to_string().starts_with(&expected), "{why}");
+        assert_eq!(outline::<W>().check_reader(&outline::<R>()), Err(why));
+    }
+    let memo = ["memo", "note"];
+    check::<Event<Memo>, Event<Note>>("value[type=Fill]", memo);
+    check::<Event<Fill>, Event<Defaulted>>("value[type=Fill]", ["qty", "size"]);
+    check::<Event<Held<Memo>>, Event<Held<Note>>>("value[type=Fill].body", memo);
+    check::<Held<Vec<Event<Memo>>>, Held<Vec<Event<Note>>>>("value.body[0][type=Fill]", memo);
+    check::<Option<AdjacentEvent<Memo>>, Option<AdjacentEvent<Note>>>("value[t=Fill].c", memo);
+    check::<Event<Memo>, Event<Sparse>>("value[type=Fill]", memo);
+    check::<Tree<Memo>, Tree<Note>>("value[type=Pair]", memo);
+    check::<Flattened<Memo>, Flattened<Note>>("value", memo);
+    check::<OnlyFlattened<Memo>, OnlyFlattened<Note>>("value", memo);
+    check::<Flattened<Event<Memo>>, Flattened<Event<Note>>>("value[type=Fill]", memo);
+}
+
+#[test]
+fn added_or_removed_field_in_an_untraced_part_connects() {
+    let fill = || json!({ "type": "Fill", "id": 1, "memo": "a" });
+    connects::<Event<Memo>, Event<MemoAndNote>>(fill(), &[]);
+    connects::<Event<MemoAndNote>, Event<Note>>(fill(), &[]);
+    connects::<Event<Memo>, Event<Kept>>(fill(), &[]);
+    connects::<Flattened<Memo>, Flattened<MemoAndNote>>(fill(), &[]);
+    connects::<Event<Memo>, Event<SparseMemoAndNote>>(fill(), &[]);
+    connects::<Sided<OnlyFill>, Sided<Prepended>>(json!({ "side": "Buy", "type": "Fill" }), &[]);
+    connects::<Limits<7>, Limits<8>>(json!({}), &[]);
+    connects::<Value, Event<Note>>(fill(), &[]);
+    connects::<BTreeMap<u8, Value>, BTreeMap<String, Value>>(json!({ "1": 2 }), &[]);
 }
 
 #[test]

@@ -9,11 +9,15 @@
 //! outline claims less.
 
 use std::{
+    cell::Cell,
     iter,
     sync::{Arc, Mutex},
 };
 
-use super::model::{Cursor, Members, Outline, Owner};
+use super::{
+    model::{Cursor, Members, Outline, Owner},
+    shapes::Shapes,
+};
 use crate::{
     compact::{VecMap, VecSet},
     rt,
@@ -22,7 +26,7 @@ use crate::{
         leaf::{
             content::Rewrite,
             guess,
-            log::{self, Observed, Request},
+            log::{self, Observed, Outcome, Request},
             tree::{Content, Node, PARSED, quoted},
         },
         model::{Body, Field, OR, Ref, Table, Type, Variant, is_named},
@@ -41,6 +45,8 @@ const MAX_DEPTH: usize = 32;
 const MAX_TYPES: usize = 4096;
 /// The most texts that the search for one sample tries.
 const MAX_GUESSES: usize = 1024;
+/// The most texts that one trace tries for the variants in all its opaque parts. Later variants then get no sample.
+const MAX_VARIANT_GUESSES: usize = 16 * 1024;
 /// The longest sample, in bytes. Samples could otherwise double at each level of nesting.
 const MAX_SAMPLE: usize = 16 * 1024;
 
@@ -49,12 +55,17 @@ impl Outline {
     pub(crate) fn of_written(rewrite: Rewrite) -> Option<Arc<Self>> {
         cached(rewrite as usize, &|| {
             let (mut outline, samples) = trace(&|source| drop(rewrite(source)));
-            for sample in samples {
-                let written = rt::caught(|| rewrite(&mut *Node::parse(&sample)?.source()));
+            for sample in &samples.texts {
+                let written = rt::caught(|| rewrite(&mut *Node::parse(sample)?.source()));
                 // A sample that the type rejects as a whole shows no names.
                 if let Ok(Ok(written)) = written {
                     outline.learn_names(&Node::parse(&written.json).ok()?);
                 }
+            }
+            outline.shapes = Shapes::of(&outline, &samples.texts, &samples.variants, rewrite);
+            // The traced parts are still worth sending.
+            if outline.encode().len() > MAX_SCHEMA {
+                outline.shapes = Shapes::default();
             }
             Some(outline)
         })
@@ -141,8 +152,15 @@ fn find_names(at: Option<Cursor<'_>>, node: &Node<'_>, found: &mut Vec<Written>)
     });
 }
 
-/// Returns the outline without its written names, and samples that together hold each struct and variant.
-fn trace(read: &dyn Fn(&mut dyn Source<'_>)) -> (Outline, Vec<String>) {
+struct Samples {
+    /// Texts that together hold each struct and variant.
+    texts: Vec<String>,
+    /// The names of the variants in opaque parts.
+    variants: VecSet<&'static str>,
+}
+
+/// Returns the outline without its written names.
+fn trace(read: &dyn Fn(&mut dyn Source<'_>)) -> (Outline, Samples) {
     let mut tracer = Tracer {
         read,
         scalars: json_samples(),
@@ -150,14 +168,21 @@ fn trace(read: &dyn Fn(&mut dyn Source<'_>)) -> (Outline, Vec<String>) {
         members: VecMap::new(),
         decimals: VecSet::new(),
         named: VecMap::new(),
+        opaque_variants: VecSet::new(),
+        variant_guesses: Cell::new(MAX_VARIANT_GUESSES),
     };
     let root = tracer.part(&Place::default());
     let outline = Outline {
         table: Table::new(tracer.types),
         members: tracer.members,
         decimals: tracer.decimals,
+        shapes: Shapes::default(),
     };
-    (outline, root.samples)
+    let samples = Samples {
+        texts: root.samples,
+        variants: tracer.opaque_variants,
+    };
+    (outline, samples)
 }
 
 /// The text around one value, which leads the type to that value.
@@ -205,6 +230,9 @@ struct Tracer<'a> {
     decimals: VecSet<Ref>,
     /// The named types so far, with at most one sample each.
     named: VecMap<Key, Part>,
+    opaque_variants: VecSet<&'static str>,
+    /// The rest of [`MAX_VARIANT_GUESSES`].
+    variant_guesses: Cell<usize>,
 }
 
 impl Tracer<'_> {
@@ -233,14 +261,13 @@ impl Tracer<'_> {
             [Request::Container(container, rust_name), inner @ ..] if !is_too_large => {
                 return self.container(place, *container, rust_name, inner);
             }
-            [Request::Scalar(ty), ..] => (ty.clone(), self.guess(place, false)),
-            _ => (opaque(), self.guess(place, false)),
+            [Request::Scalar(ty), ..] => (ty.clone(), Vec::from_iter(self.guess(place, false))),
+            _ => (opaque(), self.guess_variants(place)),
         };
         let at = self.push(ty);
         if matches!(requests, [Request::Any, ..]) && self.is_decimal(place) {
             self.decimals.insert(at);
         }
-        let samples = samples.into_iter().collect();
         Part { at, samples }
     }
 
@@ -283,14 +310,22 @@ impl Tracer<'_> {
         let samples = Vec::new();
         self.named
             .extend(key.map(|key| (key, Part { at, samples })));
-        let Some((ty, samples)) = self.content(place, at, container, rust_name, inner) else {
+        let Some((ty, mut samples)) = self.content(place, at, container, rust_name, inner) else {
             self.types.truncate(at as usize + 1);
             self.members.retain(|owner, _| owner.0 < at);
             self.decimals.retain(|decimal| *decimal < at);
             self.named.retain(|_, part| part.at <= at);
-            let samples = Vec::new();
+            let samples = self.guess_variants(place);
             return Part { at, samples };
         };
+        // The flattened part may be an enum, whose tag has no sample yet.
+        if self
+            .members
+            .get(&(at, None))
+            .is_some_and(|members| members.is_partial)
+        {
+            samples.extend(self.guess_variants(place));
+        }
         self.types[at as usize] = ty;
         if let Some(known) = key.and_then(|key| self.named.get_mut(&key)) {
             known.samples.extend(samples.first().cloned());
@@ -502,12 +537,26 @@ impl Tracer<'_> {
 
     /// Searches for any text that the type accepts at `place`. Inside an option, `null` would not reach the content.
     fn guess(&self, place: &Place, may_be_null: bool) -> Option<String> {
-        let read = |json: &str| match json {
-            "null" if !may_be_null => Err(None),
-            _ => self.observe(place, json).outcome.unwrap_or(Err(None)),
-        };
+        let read = |json: &str| self.outcome(place, json, may_be_null);
         let scalar = || self.scalars.iter().find(|json| read(json).is_ok());
         guess::search(&read, MAX_GUESSES).or_else(|| scalar().cloned())
+    }
+
+    /// Like [`guess`](Self::guess), with one more text for each further variant of each enum that the search meets.
+    fn guess_variants(&mut self, place: &Place) -> Vec<String> {
+        let mut samples = Vec::from_iter(self.guess(place, false));
+        let read = |json: &str| self.outcome(place, json, false);
+        let found = guess::search_variants(&read, MAX_GUESSES, &self.variant_guesses);
+        self.opaque_variants.extend(found.variants);
+        samples.extend(found.texts);
+        samples
+    }
+
+    fn outcome(&self, place: &Place, json: &str, may_be_null: bool) -> Outcome {
+        match json {
+            "null" if !may_be_null => Err(None),
+            _ => self.observe(place, json).outcome.unwrap_or(Err(None)),
+        }
     }
 
     fn missing_field(&self, place: &Place, json: &str) -> Option<&'static str> {
