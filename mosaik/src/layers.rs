@@ -33,6 +33,13 @@ mod absent {
             self.task_grace
         }
 
+        pub(crate) async fn refused_member(
+            &self,
+            _is_needed: &(dyn Fn(&str) -> bool + Sync),
+        ) -> (String, String) {
+            std::future::pending().await
+        }
+
         pub(crate) async fn stop_tasks(&self, _grace: Duration) {}
 
         pub(crate) async fn stop_job_tasks(&self, _grace: Duration) {}

@@ -161,6 +161,10 @@ impl Network {
         }
     }
 
+    pub(super) fn parts(&self) -> &NodeParts {
+        &self.inner.parts
+    }
+
     pub(super) fn is_simulated(&self) -> bool {
         self.inner.is_simulated
     }

@@ -59,7 +59,7 @@ impl Network {
                 |group: &str| check_name(group).is_ok() && !self.readiness().ignores(group);
             let (outcome, seen) = tokio::select! {
                 biased;
-                (group, why) = self.groups().refused_member(&is_needed) => {
+                (group, why) = self.parts().groups.refused_member(&is_needed) => {
                     (Err(anyhow!("this node's member of `{group}` is refused: {why}")), 0)
                 }
                 () = receive(signals, 1) => (Ok(()), 1),
