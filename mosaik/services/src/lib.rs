@@ -29,7 +29,7 @@ mod hook;
 mod hops;
 mod listing;
 pub mod method;
-mod node;
+pub mod node;
 mod offers;
 pub mod pipe;
 mod problems;
