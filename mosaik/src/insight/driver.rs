@@ -32,6 +32,8 @@ pub(crate) fn start(
     if is_simulated {
         return;
     }
+    // A node without groups takes no part in a deletion, so it would remember a deleted group for ever.
+    #[cfg(feature = "groups")]
     keep_inventory(insight);
     if let Some(dir) = insight.sources.data_dir.clone() {
         let insight = insight.clone();
@@ -63,12 +65,12 @@ pub(crate) fn start(
 }
 
 /// Starts to track the groups that exist without a running member: those that have stopped, and those on the disk.
+#[cfg(feature = "groups")]
 pub(crate) fn keep_inventory(insight: &Insight) {
     let witness = insight.clone();
     insight.sources.mesh.tasks.spawn(async move {
         Sightings::keep(&witness.sightings, &witness.sources.mesh.discovery).await;
     });
-    #[cfg(feature = "groups")]
     if insight.sources.data_dir.is_some() {
         insight.sources.groups.find_unjoined();
     }

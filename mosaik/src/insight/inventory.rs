@@ -99,17 +99,13 @@ impl Inventory {
 #[cfg(not(feature = "groups"))]
 impl Inventory {
     /// A binary without groups cannot read the logs that another binary has left in the data directory.
-    pub(super) async fn take(sources: &Sources, sightings: &Mutex<Sightings>) -> Self {
+    pub(super) async fn take(sources: &Sources, _: &Mutex<Sightings>) -> Self {
         let logs = sources.data_dir.as_ref().map(|dir| dir.join(GROUPS_FOLDER));
         let has_logs = move || logs.is_some_and(|logs| !matches!(rt::fs::exists(&logs), Ok(false)));
         let has_unread_logs = rt::blocking(has_logs).await;
         let gap = "its data directory has groups, and its binary lacks the feature `groups`";
-        let mut sightings = lock(sightings);
-        sightings.read(&sources.mesh.discovery.catalog());
         Self {
-            vanished: sightings.vanished(),
-            vanished_from_hosts: sightings.stopped(true),
-            gap: has_unread_logs.then(|| gap.into()).or(sightings.gap()),
+            gap: has_unread_logs.then(|| gap.into()),
             has_unread_logs,
             ..Self::default()
         }

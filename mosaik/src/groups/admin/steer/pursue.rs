@@ -138,6 +138,15 @@ impl<'a> Pursuit<'a> {
                     None => not_yet(&Unanswered::NoPart),
                 })
             }
+            // Such a node has no vote, so there is nothing to drain or to undo.
+            Err(AskError::Unanswered(Unanswered::NoGroups))
+                if matches!(order, Order::Seal | Order::Undo) =>
+            {
+                Ok(Outcome {
+                    leader: None,
+                    voters: 0,
+                })
+            }
             Err(AskError::Unanswered(why)) => Err(not_yet(&why)),
         }
     }
