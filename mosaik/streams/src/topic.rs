@@ -1,6 +1,6 @@
 //! A topic's name, schema and options.
 
-use std::{any::TypeId, sync::Arc};
+use std::any::TypeId;
 
 use mosaik_base::{
     error_text::{ErrorText, error_text},
@@ -15,7 +15,7 @@ use mosaik_net::{
     declare::{self, AnyMessage, Codec, TopicDecl, TopicOptions, checked, traced},
     discovery::{Entry, MAX_LISTED},
 };
-use serde::de::DeserializeOwned;
+use serde::{Serialize, de::DeserializeOwned};
 
 use super::proto::fence::Fence;
 
@@ -170,7 +170,11 @@ impl Topic {
     }
 
     /// Lets a description find the defaults and the primary names of the type, and a check look inside JSON.
-    pub(crate) fn with_origin(mut self, origin: Origin, rewrite: leaf::Rewrite) -> Self {
+    pub(crate) fn with_type<T: Serialize + DeserializeOwned + 'static>(self) -> Self {
+        self.with_origin(Origin::of::<T>(), leaf::rewrite::<T>)
+    }
+
+    fn with_origin(mut self, origin: Origin, rewrite: leaf::Rewrite) -> Self {
         self.schema = self
             .schema
             .map(|schema| schema.with_origin(origin).with_rewrite(rewrite));
@@ -288,21 +292,15 @@ impl Topic {
 
     /// Like `compare`, for the content of messages that travel as JSON. Fails only if the consumer can read no message.
     pub(crate) fn compare_outline(&self, consumers: Option<&Outline>) -> Result<(), ErrorText> {
-        let both = self
-            .schema
-            .as_ref()
-            .and_then(Schema::outline)
-            .zip(consumers);
+        let both = self.outline().zip(consumers);
         self.refusal(
             both.and_then(|(mine, other)| mine.check_reader(other).err().map(String::from)),
         )
     }
 
-    /// The outline of a consumer's type, if its messages travel as JSON.
-    pub(crate) fn read_outline(&self) -> Option<Arc<Outline>> {
-        self.schema
-            .as_ref()?
-            .outline_of_reader(self.origin.as_ref()?)
+    /// The outline of the type, if its messages travel as JSON.
+    pub(crate) fn outline(&self) -> Option<&Outline> {
+        self.schema.as_ref()?.outline()
     }
 
     pub(crate) fn lengths(&self) -> Option<&Lengths> {

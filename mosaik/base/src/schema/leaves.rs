@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{
-    Kind, Origin, Schema, SchemaError,
+    Kind, Schema, SchemaError,
     leaf::{self, Outline, PARSED, Rewrite},
     lengths::pairs,
     model::{Body, Ref, Table, Type},
@@ -106,15 +106,6 @@ impl Schema {
         self.outline.as_deref()
     }
 
-    /// The outline with which the type `ty`, which may lack `Serialize`, reads messages of this schema.
-    #[doc(hidden)]
-    pub fn outline_of_reader(&self, ty: &Origin) -> Option<Arc<Outline>> {
-        match &self.outline {
-            None if self.may_have_outline() => Outline::of_read(ty.readable),
-            known => known.clone(),
-        }
-    }
-
     /// With a stated version, the author vouches for the content.
     fn may_have_outline(&self) -> bool {
         self.is_json() && !self.is_stated()
@@ -131,12 +122,11 @@ impl Schema {
         }
     }
 
-    /// If the whole message travels as JSON, checks that its type `ty` keeps all of it.
+    /// If the whole message travels as JSON, checks that its type keeps all of it.
     #[doc(hidden)]
-    pub fn check_exact(&self, bytes: &[u8], ty: &Origin) -> Result<(), ErrorText> {
+    pub fn check_exact(&self, bytes: &[u8]) -> Result<(), ErrorText> {
         match self.rewrite {
             Some(rewrite) => leaf::check_exact_message(bytes, rewrite),
-            None if self.is_json() => leaf::check_read_message(bytes, ty.readable.read),
             None => Ok(()),
         }
     }

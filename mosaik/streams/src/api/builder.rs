@@ -3,10 +3,7 @@
 use std::{collections::BTreeSet, fmt::Display, marker::PhantomData, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use mosaik_base::{
-    error_text::{ErrorText, error_text},
-    schema::{Origin, leaf},
-};
+use mosaik_base::error_text::{ErrorText, error_text};
 use mosaik_net::declare::{self, Declaration, Declared, MessageEncoder};
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -58,14 +55,18 @@ impl Streams {
     /// Creates a consumer of the topic that `T` declares, or else of a topic named after the type.
     ///
     /// Use this for a type without `#[mosaik::stream]`. For a declared type, prefer `Topic::consumer`.
-    pub fn consume<T: DeserializeOwned + Send + 'static>(&self) -> Consumer<T> {
+    ///
+    /// The type needs `Serialize` too, because mosaik lets it write samples to learn its fields.
+    pub fn consume<T: Serialize + DeserializeOwned + Send + 'static>(&self) -> Consumer<T> {
         self.consumer_builder().build()
     }
 
     /// Returns a builder for a consumer of `T`'s topic with custom options. For a declared type, prefer
     /// `Topic::consumer_builder`.
-    pub fn consumer_builder<T: DeserializeOwned + Send + 'static>(&self) -> ConsumerBuilder<T> {
-        self.builder_of(Topic::of_type::<T>())
+    pub fn consumer_builder<T: Serialize + DeserializeOwned + Send + 'static>(
+        &self,
+    ) -> ConsumerBuilder<T> {
+        self.builder_of(Topic::of_type::<T>().map(Topic::with_type::<T>))
     }
 
     /// Returns a builder for a producer of `T`'s topic with custom options. For a declared type, prefer
@@ -133,7 +134,7 @@ fn named(topic: Topic) -> Result<Topic, ErrorText> {
 fn declared<T: Declared>() -> Result<Topic, ErrorText> {
     let decl = T::declaration();
     declare::register_instance(Declaration::Topic(decl.clone())).map_err(ErrorText::of)?;
-    Ok(Topic::of_decl::<T>(&decl)?.with_origin(Origin::of::<T>(), leaf::rewrite::<T>))
+    Ok(Topic::of_decl::<T>(&decl)?.with_type::<T>())
 }
 
 /// Options of a producer.
@@ -186,7 +187,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> ProducerBuilder<T> {
         let written = self.topic.and_then(|topic| {
             let writing =
                 MessageEncoder::of_message::<T>(topic.schema.as_ref()).map_err(ErrorText::of)?;
-            let topic = topic.with_origin(Origin::of::<T>(), leaf::rewrite::<T>);
+            let topic = topic.with_type::<T>();
             Ok((writing.with_key(topic.options.key.clone()), topic))
         });
         let node = &self.streams.node;

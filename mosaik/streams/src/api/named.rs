@@ -104,13 +104,10 @@ impl NamedTopic<Bytes> {
     }
 }
 
-impl<T: DeserializeOwned + Send + 'static> NamedTopic<T> {
+impl<T: Serialize + DeserializeOwned + Send + 'static> NamedTopic<T> {
     /// Creates a producer of this topic. If the name and the options are constants, prefer
     /// `Topic::producer`.
-    pub fn produce(&self) -> Producer<T>
-    where
-        T: Serialize,
-    {
+    pub fn produce(&self) -> Producer<T> {
         self.producer_builder().build()
     }
 
@@ -128,7 +125,8 @@ impl<T: DeserializeOwned + Send + 'static> NamedTopic<T> {
 
     /// Returns a builder for a consumer with custom options.
     pub fn consumer_builder(&self) -> ConsumerBuilder<T> {
-        self.streams.builder_of(self.resolved())
+        self.streams
+            .builder_of(self.resolved().map(Topic::with_type::<T>))
     }
 
     fn resolved(&self) -> Result<Topic, ErrorText> {

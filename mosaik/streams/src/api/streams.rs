@@ -102,9 +102,7 @@ impl Streams {
                     .await;
                 admitted.map_err(|(_, why)| why)?;
             }
-            // A consumer whose type lacks `Serialize` has no outline in its schema.
-            let schema = schema.clone().with_outline(topic.read_outline());
-            return Ok(Draft::of_topic(schema, &topic.options));
+            return Ok(Draft::of_topic(schema.clone(), &topic.options));
         }
         Ok(Draft::default())
     }

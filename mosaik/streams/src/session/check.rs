@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use mosaik_base::{
     id::{PeerId, TopicId},
-    schema::{FullSchema, Origin, Schema},
+    schema::{FullSchema, Schema},
     wire::MAX_FRAME,
 };
 use mosaik_net::{
@@ -62,7 +62,6 @@ pub(super) struct Judge {
     schema: Schema,
     consumed: ConsumedType,
     decode: DecodeAny,
-    origin: Origin,
 }
 
 impl Judge {
@@ -104,7 +103,6 @@ impl Judge {
             schema: schema.clone().with_origin(topic.origin?),
             consumed,
             decode: topic.decode?,
-            origin: topic.origin?,
         })
     }
 
@@ -120,7 +118,7 @@ impl Judge {
         let mut link = Link::<Judged, Vec<Bytes>>::resume(link.into_halves(), MAX_FRAME);
         let payloads = within(TRANSFER, link.rx.answer()).await?;
         let verdict = Verdict::of(&payloads, self.topic.options.key.as_ref(), &|bytes| {
-            self.schema.check_exact(bytes, &self.origin)?;
+            self.schema.check_exact(bytes)?;
             (self.decode)(bytes, self.topic.is_json())
                 .map_err(|error| self.schema.explain_rejection(&self.schema, bytes, error))
         });

@@ -396,7 +396,7 @@ impl Session {
         let compared = produced
             .compare(negotiation.written().or(schema.as_ref()))
             .and_then(|()| produced.compare_lengths(own.lengths()))
-            .and_then(|()| produced.compare_outline(own.read_outline().as_deref()));
+            .and_then(|()| produced.compare_outline(own.outline()));
         if let Err(difference) = compared {
             return AttemptEnd::Refused(CloseCode::SchemaMismatch, difference.into());
         }
@@ -522,7 +522,7 @@ impl Session {
             consumer: self.receive_queue.id(),
             schema: negotiation.written().or(own.as_ref()).map(Schema::encode),
             lengths: topic.lengths().map(Lengths::encode),
-            outline: topic.read_outline().map(|outline| outline.encode()),
+            outline: topic.outline().map(|outline| outline.encode()),
             filter: self.receive_queue.filter().clone(),
             preferences: self.receive_queue.preferences(),
             resume: start.position,

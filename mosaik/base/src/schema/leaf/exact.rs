@@ -27,9 +27,6 @@ use crate::{
     schema::reader::Source,
 };
 
-/// The advice in the error for a text that needs too many trials.
-const REMEDY: &str = "use the primary names of fields, leave out defaults, or send less at once";
-
 /// Checks the text of a leaf that this thread is reading, if a caller has demanded that.
 pub(crate) fn check_leaf(text: &str, rewrite: Rewrite) -> Result<(), ErrorText> {
     match demand() {
@@ -97,7 +94,7 @@ fn compare(given: &Node<'_>, written: &str, rewrite: Rewrite, loss: Loss) -> Res
         written,
         rewrite,
         loss,
-        trials: Trials::new(given, &accepts, REMEDY),
+        trials: Trials::new(given, &accepts),
         matched: Vec::new(),
         missing: Vec::new(),
     };

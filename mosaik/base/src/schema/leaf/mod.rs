@@ -20,7 +20,6 @@ mod text;
 mod tree;
 mod trials;
 mod unknown;
-mod wary;
 mod writer;
 
 pub(crate) use codec::read;
@@ -41,7 +40,6 @@ pub use strict::{denying_unknown, strictly};
 pub(super) use text::{copy, to_value};
 pub(crate) use tree::{Node, PARSED, WRAPPED};
 pub use unknown::without_unknown;
-pub(crate) use wary::check_read_message;
 pub use writer::{Text, to_text, variant_of};
 
 /// The line of `explain()` for a topic whose messages are one leaf.

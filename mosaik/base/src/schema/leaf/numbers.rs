@@ -15,10 +15,6 @@ pub(super) fn rounded(number: &str) -> String {
     format!("the number {number:.60} would be rounded: {advice}")
 }
 
-pub(super) fn fits_f32(number: &str) -> bool {
-    nearest_f32(number).is_some_and(|float| is_float(&float, number))
-}
-
 pub(super) fn fits_f64(number: &str) -> bool {
     is_float(number, number)
 }

@@ -1,19 +1,12 @@
 //! Supplies parsed JSON to a type, in the forms that serde_json accepts.
 
-use std::{
-    borrow::Cow,
-    cell::{Cell, RefCell},
-    slice,
-    str::FromStr,
-};
+use std::{borrow::Cow, cell::Cell, slice, str::FromStr};
 
 use serde::de::{Error as _, Unexpected};
 
 use super::{
     log::{Entry, Event, Log, Request},
-    numbers,
     tree::{self, Content, MAX_DEPTH, Node, RAW_NUMBER, RAW_VALUE, WRAPPED},
-    trials,
 };
 use crate::schema::{
     model::Type,
@@ -52,8 +45,6 @@ pub(super) enum Mode<'de> {
     Plain,
     /// Like `Plain`, and records each step of the type.
     Logging(&'de Log),
-    /// Refuses what the type skips or rounds, and lists the addresses of the values that serde buffers.
-    Wary(&'de RefCell<Vec<usize>>),
     /// Offers the value at this address as nested newtypes, which even a `String` and a `serde_json::Value` reject.
     Spoiling {
         address: usize,
@@ -209,25 +200,11 @@ impl<'de> Walk<'de> {
         });
     }
 
-    fn is_wary(&self) -> bool {
-        matches!(self.mode, Mode::Wary(_))
-    }
-
     fn is_spoiled(&self) -> bool {
         matches!((self.mode, self.at), (Mode::Spoiling { address, layers: 1.. }, At::Value(node)) if node.address() == address)
     }
 
-    /// Lists the current value if the type that asks for it is serde's buffer.
-    fn note_buffered(&self, rust_name: &str) {
-        if let (Mode::Wary(buffered), At::Value(node)) = (self.mode, self.at)
-            && is_buffer(rust_name)
-        {
-            buffered.borrow_mut().push(node.address());
-        }
-    }
-
     fn word<T: FromStr>(&self, wanted: &str) -> Result<T, ReadError> {
-        self.note_buffered(wanted);
         self.text().parse().map_err(|_| self.misfit(wanted))
     }
 
@@ -239,13 +216,6 @@ impl<'de> Walk<'de> {
 
     fn float<T: FromStr + Copy + Into<f64>>(&self, wanted: &str) -> Result<T, ReadError> {
         let float: T = self.word(wanted)?;
-        let fits = match size_of::<T>() == size_of::<f32>() {
-            true => numbers::fits_f32,
-            false => numbers::fits_f64,
-        };
-        if self.is_wary() && !fits(self.text()) {
-            return Err(ReadError::custom(numbers::rounded(self.text())));
-        }
         match f64::is_finite(float.into()) {
             true => Ok(float),
             false => Err(self.misfit(wanted)),
@@ -322,9 +292,6 @@ impl<'de> Source<'de> for Walk<'de> {
         match empty {
             Empty::Unit | Empty::Struct(_) => self.log_scalar(Type::Unit),
             Empty::Ignored | Empty::Any => self.log(|| Event::Request(Request::Any)),
-        }
-        if matches!(empty, Empty::Ignored) && self.is_wary() {
-            return Err(ReadError::custom(trials::unknown(self.field)));
         }
         match matches!(empty, Empty::Ignored) || self.is_null() {
             true => Ok(()),
@@ -416,7 +383,6 @@ impl<'de> Source<'de> for Walk<'de> {
             }
         };
         self.at = next.unwrap_or(At::Nothing);
-        self.note_buffered(rust_name);
         if next.is_some() {
             self.log(|| Event::Request(Request::Member(rust_name)));
         }

@@ -25,8 +25,6 @@ pub(super) type Accepts<'t> = &'t dyn Fn(&mut dyn Source<'_>) -> bool;
 pub(super) struct Trials<'t> {
     given: &'t Node<'t>,
     accepts: Accepts<'t>,
-    /// The advice for a text that needs too many trials.
-    remedy: &'static str,
     read_bytes: usize,
     hidden_errors: OnceCell<Vec<String>>,
     /// The objects around the current value, outermost first.
@@ -53,8 +51,6 @@ struct Similarity {
 /// The value that a trial changes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Subject {
-    /// A value that serde buffers. Only the items of a tuple differ in their position.
-    Buffered { position: usize },
     /// A field that the type does not write back.
     Unwritten { is_empty: bool, written: usize },
     /// A string that may select a variant.
@@ -68,11 +64,10 @@ pub(super) struct Outcome {
 }
 
 impl<'t> Trials<'t> {
-    pub(super) fn new(given: &'t Node<'t>, accepts: Accepts<'t>, remedy: &'static str) -> Self {
+    pub(super) fn new(given: &'t Node<'t>, accepts: Accepts<'t>) -> Self {
         Self {
             given,
             accepts,
-            remedy,
             read_bytes: 0,
             hidden_errors: OnceCell::new(),
             open: Vec::new(),
@@ -140,8 +135,8 @@ impl<'t> Trials<'t> {
         match self.read_bytes <= MAX_BYTES {
             true => Ok(()),
             false => Err(error_text!(
-                "too many fields need a check for a text of this size: {}",
-                self.remedy
+                "too many fields need a check for a text of this size: use the primary names of fields, leave out \
+                 defaults, or send less at once"
             )),
         }
     }

@@ -105,7 +105,7 @@ fn undecodable_message_is_a_fault_until_messages_have_decoded_for_a_minute() {
     struct Lot {
         size: u8,
     }
-    #[derive(Deserialize)]
+    #[derive(Serialize, Deserialize)]
     struct CheckedLot {
         size: std::num::NonZeroU8,
     }
@@ -138,6 +138,26 @@ fn undecodable_message_is_a_fault_until_messages_have_decoded_for_a_minute() {
             assert!(current().is_some(), "{topic}");
             until(|| current().is_none()).await;
         }
+    });
+}
+
+#[test]
+fn field_renamed_inside_a_tagged_enum_is_refused() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(tag = "type")]
+    enum Old {
+        Order { memo: Option<String> },
+    }
+    #[derive(Debug, Serialize, Deserialize)]
+    #[serde(tag = "type")]
+    enum New {
+        Order { note: Option<String> },
+    }
+    simulate(1, 2, async |fleet| {
+        let _producer = fleet.nodes[0].streams().topic::<Old>("orders").produce();
+        let _consumer = fleet.nodes[1].streams().topic::<New>("orders").consume();
+        let cause = "`value[type=Order].memo` is written, but `value[type=Order].note` is read in its place";
+        until(|| fleet.nodes[1].explain().to_string().contains(cause)).await;
     });
 }
 

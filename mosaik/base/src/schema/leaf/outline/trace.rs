@@ -30,7 +30,7 @@ use crate::{
             tree::{Content, Node, PARSED, quoted},
         },
         model::{Body, Field, OR, Ref, Table, Type, Variant, is_named},
-        reader::{Container, Names, Readable, Source, Wanted},
+        reader::{Container, Names, Source, Wanted},
         trace::json_samples,
     },
 };
@@ -67,14 +67,6 @@ impl Outline {
             if outline.encode().len() > MAX_SCHEMA {
                 outline.shapes = Shapes::default();
             }
-            Some(outline)
-        })
-    }
-
-    /// The outline of a type that may lack `Serialize`. It serves only as the reading side of a comparison.
-    pub(crate) fn of_read(ty: Readable) -> Option<Arc<Self>> {
-        cached(ty.read as usize, &|| {
-            let (outline, _) = trace(&|source| drop((ty.read)(source)));
             Some(outline)
         })
     }

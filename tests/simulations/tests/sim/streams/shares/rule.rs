@@ -57,7 +57,7 @@ struct Log {
 }
 
 /// Runs one worker, whose application misbehaves at random, until that worker leaves.
-async fn work<K: DeserializeOwned + Send + 'static>(
+async fn work<K: Serialize + DeserializeOwned + Send + 'static>(
     world: &World,
     node: &Network,
     log: &RefCell<Log>,
