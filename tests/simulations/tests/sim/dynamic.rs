@@ -464,7 +464,7 @@ fn json_arrives_exactly_or_is_refused() {
                 r#"{"price":1,"levy":{"type":"Flat","percent":1e-999}}"#,
                 Some("rounded"),
             ),
-            (r#"{"price":1,"levi":null}"#, Some("`levi` is unknown")),
+            (r#"{"price":1,"levi":null}"#, Some("levi` is unknown")),
             (
                 r#"{"price":1,"levy":{"type":"Flat","rate":1,"capp":1}}"#,
                 Some("levy.capp` is unknown"),
