@@ -46,7 +46,8 @@ fn dependencies_do_not_warn_about_restarts_or_a_crash() {
 
     for log in &logs {
         let text = fs::read_to_string(log).unwrap();
-        let is_foreign = |line: &&str| !line.contains(" mosaik::") && !line.contains(" openraft::");
+        let own_targets = [" mosaik::", " mosaik_", " openraft::"];
+        let is_foreign = |line: &&str| !own_targets.iter().any(|target| line.contains(target));
         let foreign: Vec<&str> = text.lines().filter(is_foreign).collect();
         assert!(foreign.len() <= MAX_LINES, "{text}");
         assert!(foreign.iter().all(|line| line.contains(" INFO ")), "{text}");
