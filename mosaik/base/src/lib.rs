@@ -1,4 +1,4 @@
-//! What all layers of mosaik share: the clock and tasks, ids, the codec, schemas and the types of a status.
+//! The foundation of mosaik. It provides the clock and tasks, ids, the codec, schemas and the status types to all other crates.
 //!
 //! This crate is a part of `mosaik`, which exports the documented items. Depend on `mosaik` alone, because
 //! everything else in here changes without notice.

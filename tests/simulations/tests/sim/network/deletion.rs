@@ -214,7 +214,7 @@ fn deletion_needs_the_secret_on_both_sides() {
 }
 
 #[test]
-fn client_that_has_just_stopped_does_not_prevent_a_deletion() {
+fn deletion_with_stopped_client_succeeds() {
     with_fleet(2, async |fleet| {
         let member = join(&fleet.nodes[0], "sums", 1);
         member.execute(1).await.unwrap();

@@ -46,7 +46,7 @@ pub(super) struct Replacement<'a> {
 struct Rewritten<'a> {
     given: &'a Node<'a>,
     written: &'a Node<'a>,
-    /// What the trace knows about the value.
+    /// The value's place in the outline, or `None` if its type could not be traced.
     traced: Option<Cursor<'a>>,
 }
 
