@@ -600,7 +600,7 @@ struct LiveGauge(Gauge);
 
 #[test]
 #[ignore = "long"]
-fn consumer_with_or_without_serialize_finds_each_change() {
+fn declared_and_named_consumers_find_each_change() {
     simulate(1, 2, async |fleet| {
         let node = &fleet.nodes[0];
         let _declared = LiveGauge::consumer_builder(node).build();
@@ -731,11 +731,10 @@ fn consumer_with_or_without_serialize_finds_each_change() {
         assert!(faults.is_empty(), "{}", faults.join("\n"));
 
         let large = Input::from(json!({ "counts": wide(100, 8_000, json!(1)) }));
-        let named = found(|| client.publisher("named gauges")).await;
-        let refusal = within(named.send(&large)).await.unwrap_err().to_string();
-        assert!(refusal.contains("`#[mosaik::stream]`"), "{refusal}");
-        let declared = found(|| client.publisher("gauges")).await;
-        within(declared.send(&large)).await.unwrap();
+        for topic in ["gauges", "named gauges"] {
+            let publisher = found(|| client.publisher(topic)).await;
+            within(publisher.send(&large)).await.unwrap();
+        }
     });
 }
 
