@@ -3,6 +3,8 @@
 //! This crate is a part of `mosaik`, which exports the documented items. Depend on `mosaik` alone, because
 //! everything else in here changes without notice.
 
+// The examples use `mosaik`, so they run in the package `examples`.
+#![cfg(not(doctest))]
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 #![allow(
     missing_docs,
