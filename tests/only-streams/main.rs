@@ -1,8 +1,8 @@
 //! Streams between two nodes. `.ci/package features` builds this program without any feature of `mosaik`.
 
-use std::time::Duration;
+use std::{env, fs, process, time::Duration};
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use mosaik::{Network, NetworkId, Topic as _};
 
 #[mosaik::stream(name = "prices")]
@@ -34,5 +34,20 @@ async fn main() -> anyhow::Result<()> {
 
     buyer.shutdown().await;
     seller.shutdown().await;
+    logs_of_groups_are_refused(id).await
+}
+
+async fn logs_of_groups_are_refused(id: NetworkId) -> anyhow::Result<()> {
+    let dir = env::temp_dir().join(format!("mosaik-only-streams-{}", process::id()));
+    let start = || Network::builder(id).offline().data_dir(&dir).build();
+    start().await?.shutdown().await;
+
+    fs::create_dir(dir.join("groups"))?;
+    let refusal = start().await.err();
+    fs::remove_dir_all(&dir)?;
+    let refusal = refusal
+        .context("the node has started beside logs")?
+        .to_string();
+    ensure!(refusal.contains("lacks the feature `groups`"), "{refusal}");
     Ok(())
 }

@@ -87,7 +87,10 @@ async fn answer(insight: &Insight, asker: &Connection, halves: Halves) -> Result
         }
         Question::Explanation => Ok(insight.explain().to_string()),
         Question::Inventory => {
+            #[cfg(feature = "groups")]
             let inventory = Inventory::take(&insight.sources, &insight.sightings).await;
+            #[cfg(not(feature = "groups"))]
+            let inventory = Inventory::default();
             serde_json::to_string(&inventory).map_err(ErrorText::of)
         }
         Question::Check(kind, name) => {

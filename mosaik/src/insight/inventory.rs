@@ -14,8 +14,6 @@ use super::facts::Sources;
 #[cfg(feature = "groups")]
 use super::groups::facts::AllGroups;
 
-/// The folder of a data directory that holds the logs and snapshots of groups.
-pub(crate) const GROUPS_FOLDER: &str = "groups";
 /// The shortest interval between two readings of the catalog.
 const PACE: Duration = Duration::from_secs(1);
 /// A node that shuts down withdraws its groups first. If it still runs after this time, it has left them.
@@ -92,22 +90,6 @@ impl Inventory {
             vanished_from_hosts: sightings.stopped(true),
             has_unread_logs: stored.gap.is_some(),
             gap: stored.gap.or(sightings.gap()),
-        }
-    }
-}
-
-#[cfg(not(feature = "groups"))]
-impl Inventory {
-    /// A binary without groups cannot read the logs that another binary has left in the data directory.
-    pub(super) async fn take(sources: &Sources, _: &Mutex<Sightings>) -> Self {
-        let logs = sources.data_dir.as_ref().map(|dir| dir.join(GROUPS_FOLDER));
-        let has_logs = move || logs.is_some_and(|logs| !matches!(rt::fs::exists(&logs), Ok(false)));
-        let has_unread_logs = rt::blocking(has_logs).await;
-        let gap = "its data directory has groups, and its binary lacks the feature `groups`";
-        Self {
-            gap: has_unread_logs.then(|| gap.into()),
-            has_unread_logs,
-            ..Self::default()
         }
     }
 }

@@ -53,7 +53,6 @@ pub(crate) use exchange::{description_of, rejection_at, survey};
 pub(crate) use facts::Sources;
 #[cfg(feature = "groups")]
 pub(crate) use groups::{facts::KeyHost, placement::KeyPlacement};
-pub(crate) use inventory::GROUPS_FOLDER;
 pub use mosaik_base::status::{
     Alert, Calls, Channel, Client, Code, CommandPanic, Consumer, Disk, Group, Health, KeyCounts,
     Kind, Latency, Link, Missing, NamedPeer, Obstacle, OutboxFlow, OutboxStatus, Problem, Producer,

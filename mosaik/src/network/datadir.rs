@@ -19,12 +19,13 @@ use mosaik_base::{
 use super::{BuildError, keyfile, sockets};
 #[cfg(feature = "groups")]
 use crate::groups::RestoreRecord;
-use crate::insight::GROUPS_FOLDER;
 
 /// The file that is locked while the directory is in use.
 const LOCK: &str = "lock";
 /// The file that identifies the directory's network.
 const NETWORK: &str = "network";
+/// The folder that holds the logs and snapshots of groups. It appears with the first log.
+const GROUPS_FOLDER: &str = "groups";
 
 /// A locked data directory. Dropping the last clone releases the lock.
 #[derive(Clone, Debug)]
@@ -61,6 +62,9 @@ impl DataDir {
         rt::load_kernel_boot_id().map_err(|error| unusable(&path, &error))?;
         let lock = lock(&path)?;
         claim_for_network(&path, network)?;
+        if cfg!(not(feature = "groups")) {
+            refuse_groups(&path)?;
+        }
         let lock = Arc::new(Mutex::new(lock));
         #[cfg(feature = "groups")]
         let restore = RestoreRecord::read(&path).map_err(|error| unusable(&path, &error))?;
@@ -106,6 +110,22 @@ impl DataDir {
         let mut lock = rt::lock(&self.lock);
         drop(lock.take());
     }
+}
+
+/// Fails if the directory holds logs, which a binary without groups cannot read.
+///
+/// Such a node would hide them from operators: a drain would miss their votes, and a deletion would leave their data.
+fn refuse_groups(dir: &Path) -> Result<(), BuildError> {
+    let path = dir.join(GROUPS_FOLDER);
+    if !fs::exists(&path).map_err(|error| unusable(&path, &error))? {
+        return Ok(());
+    }
+    let reason = "it holds the logs of groups, and this binary lacks the feature `groups`; turn that feature on, or \
+                  drain the node with a binary that has it, and then move this folder away";
+    Err(unusable(
+        &path,
+        &io::Error::new(io::ErrorKind::Unsupported, reason),
+    ))
 }
 
 /// Whether the directory holds the key or the data of a node.

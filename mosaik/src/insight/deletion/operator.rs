@@ -79,7 +79,7 @@ async fn poll(groups: &Groups, group: String) -> Poll {
                 }
                 poll.holdings.insert(peer, holding);
             }
-            // If such a node was a member with an earlier binary, the logs of the other members name it.
+            // Such a node refuses to start beside logs, so it has none.
             Err(error) if error.downcast_ref() == Some(&Unanswered::NoGroups) => {}
             // The node is silent, but its entry shows that it runs the group.
             Err(_)

@@ -138,7 +138,7 @@ impl<'a> Pursuit<'a> {
                     None => not_yet(&Unanswered::NoPart),
                 })
             }
-            // Such a node has no vote, so there is nothing to drain or to undo.
+            // Such a node refuses to start beside logs. So it has no vote, and there is nothing to drain or to undo.
             Err(AskError::Unanswered(Unanswered::NoGroups))
                 if matches!(order, Order::Seal | Order::Undo) =>
             {
