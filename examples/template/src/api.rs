@@ -3,14 +3,14 @@
 use axum::{
     Json, Router,
     extract::{Path, Query, State},
-    http::StatusCode,
+    http::{HeaderMap, StatusCode},
     response::{
         IntoResponse, Response,
         sse::{Event, KeepAlive, Sse},
     },
     routing::{get, post, put},
 };
-use mosaik::{GroupError, Network};
+use mosaik::{GroupError, Network, topics::ReadError};
 use serde::Deserialize;
 use uuid::Uuid;
 
@@ -78,10 +78,19 @@ struct Resume {
     after: Option<String>,
 }
 
-/// Streams trades as server-sent events, from the oldest stored trade or `?after=` an event's id.
-async fn trades(State(app): State<App>, Query(resume): Query<Resume>) -> Response {
+/// Streams trades as server-sent events, from the oldest stored trade or after an event's id.
+async fn trades(
+    State(app): State<App>,
+    Query(resume): Query<Resume>,
+    headers: HeaderMap,
+) -> Response {
+    // A browser that reconnects keeps its first URL, so the header is newer than `?after=`.
+    let after = match headers.get("Last-Event-ID") {
+        Some(id) if !id.is_empty() => Some(String::from_utf8_lossy(id.as_bytes()).into_owned()),
+        _ => resume.after,
+    };
     let mut builder = Trade::consumer_builder(&app.network);
-    if let Some(id) = resume.after {
+    if let Some(id) = after {
         let Ok(position) = id.parse() else {
             return (StatusCode::BAD_REQUEST, Json("invalid_position")).into_response();
         };
@@ -94,9 +103,19 @@ async fn trades(State(app): State<App>, Query(resume): Query<Resume>) -> Respons
                 let event = Event::default().id(position.to_string());
                 (event.json_data(trade), Some(consumer))
             }
-            // The node is stopping, for example, or the position has expired. Say so, and end.
+            // The next trades are gone, as after a week offline. Say so, and continue behind them.
+            Err(ReadError::Dropped { through } | ReadError::Lost { through }) => {
+                consumer.skip_gap();
+                let event = Event::default().event("gap").id(through.to_string());
+                (Ok(event.data("{}")), Some(consumer))
+            }
+            // The node is stopping, for example. Say so, and end.
             Err(error) => {
-                let event = Event::default().event("error");
+                let mut event = Event::default().event("error");
+                if matches!(error, ReadError::OtherHistory) {
+                    // A restore has voided the client's id. An empty id makes a browser forget it.
+                    event = event.id("");
+                }
                 (event.json_data(error.to_string()), None)
             }
         })

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use mosaik::outbox::EffectKey;
-use sqlx::{PgPool, postgres::PgPoolOptions};
+use sqlx::{PgConnection, PgPool, postgres::PgPoolOptions};
 
 use crate::ledger::Trade;
 
@@ -13,8 +13,18 @@ pub fn pool(url: &str) -> anyhow::Result<PgPool> {
     PgPoolOptions::new()
         // Shorter than the effect's `timeout`, so that the log names the connection as the cause.
         .acquire_timeout(Duration::from_secs(10))
+        // After a failover, the former primary still answers the pool's usual ping, but rejects
+        // each insert. Drop such connections, so that a new one looks the host name up again.
+        .test_before_acquire(false)
+        .before_acquire(|connection, _| Box::pin(is_writable(connection)))
         .connect_lazy(url)
         .context("DATABASE_URL is invalid")
+}
+
+async fn is_writable(connection: &mut PgConnection) -> sqlx::Result<bool> {
+    sqlx::query_scalar("SELECT current_setting('transaction_read_only') = 'off'")
+        .fetch_one(connection)
+        .await
 }
 
 /// The ledger's effect. It runs on the leader, with the pool that `main` passed to `resource`.
