@@ -25,6 +25,8 @@ use mosaik_net::{
 use serde::de::DeserializeOwned;
 
 #[cfg(feature = "groups")]
+use crate::collections::layout_of;
+#[cfg(feature = "groups")]
 pub use crate::collections::{
     DeclaredCollections, DeclaredStore, Entered, ListedStore, Replicated, Stored, builder_of_one,
     listing_of, transaction_of, views_of,
@@ -42,10 +44,8 @@ pub use mosaik_net::declare::{
     Codec, Declared, GenericDecl, GroupDecl, Lag, Location, SchemaSource, Submission, TopicDecl,
     TopicOptions,
 };
-// For the gateway, which reads the files of secrets as a node does.
-#[cfg(feature = "groups")]
-use crate::collections::layout_of;
-pub use crate::network::values::read_secret;
+// For the gateway, which reads its options as a node reads its variables.
+pub use crate::network::values::{PeerList, is_true, read_secret};
 #[cfg(feature = "groups")]
 pub use crate::network::{Joining, Nodes};
 #[cfg(feature = "topics")]

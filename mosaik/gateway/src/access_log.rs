@@ -2,7 +2,7 @@
 
 use std::{
     fs::{File, OpenOptions},
-    io::Write as _,
+    io::{self, Write as _},
     path::Path,
     sync::{
         Arc,
@@ -38,12 +38,7 @@ pub(crate) struct AccessLog {
 
 impl AccessLog {
     pub(crate) fn open(path: &Path) -> anyhow::Result<Self> {
-        let mut options = OpenOptions::new();
-        options.append(true).create(true);
-        // The paths of requests hold keys, which are the users' data.
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        let file = options.open(path);
+        let file = open_file(path);
         let file =
             file.with_context(|| format!("cannot open the access log {}", path.display()))?;
         let help = "Lines that the access log lacks, because its file was too slow or has failed.";
@@ -76,6 +71,41 @@ impl AccessLog {
             warn!("the access log is too slow, so it lacks the last requests");
         }
     }
+}
+
+fn open_file(path: &Path) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    options.append(true).create(true);
+    #[cfg(unix)]
+    {
+        if let Some(stream) = standard_stream(path)? {
+            return Ok(stream);
+        }
+        // The paths of requests hold keys, which are the users' data.
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    }
+    options.open(path)
+}
+
+/// Returns the standard output or error, if the path leads to one of them.
+///
+/// Linux cannot open such a stream again if it is a socket, as under systemd, or another user's pipe, as in a container.
+#[cfg(unix)]
+fn standard_stream(path: &Path) -> io::Result<Option<File>> {
+    use std::os::{fd::AsFd as _, unix::fs::MetadataExt as _};
+
+    // The file is new, or else opening it reports the same error.
+    let Ok(wanted) = path.metadata() else {
+        return Ok(None);
+    };
+    for descriptor in [io::stdout().as_fd(), io::stderr().as_fd()] {
+        let stream = File::from(descriptor.try_clone_to_owned()?);
+        let found = stream.metadata()?;
+        if found.dev() == wanted.dev() && found.ino() == wanted.ino() {
+            return Ok(Some(stream));
+        }
+    }
+    Ok(None)
 }
 
 /// Also warns of dropped lines. A request must not do so, because the gateway's own log may go to the same full pipe.

@@ -27,7 +27,8 @@ enum Tags {
 
 impl Conditions {
     pub(crate) fn of(headers: &HeaderMap) -> Result<Self, Problem> {
-        if headers.contains_key(IF_UNMODIFIED_SINCE) {
+        // `If-Match` replaces the date (RFC 9110, 13.1.4). Ignoring a date alone would make the write unconditional.
+        if headers.contains_key(IF_UNMODIFIED_SINCE) && !headers.contains_key(IF_MATCH) {
             let why = format!("`{IF_UNMODIFIED_SINCE}` cannot be honoured; use `{IF_MATCH}`");
             return Err(Code::Invalid.because(why));
         }

@@ -11,7 +11,10 @@ use std::{
 use anyhow::{Context as _, anyhow, ensure};
 use axum::http::{HeaderValue, Uri, uri::Authority};
 use clap::{Arg, Parser, builder::UnknownArgumentValueParser};
-use mosaik::{__private::read_secret, Builder, Network};
+use mosaik::{
+    __private::{PeerList, is_true, read_secret},
+    Builder, Network,
+};
 
 use crate::rules::{Rule, Rules};
 
@@ -25,9 +28,9 @@ pub(crate) struct Options {
     /// The name or the id of the network. MOSAIK_NETWORK does the same, and keeps a random id out of the list of processes
     #[arg(long, value_name = "NAME")]
     network: Option<String>,
-    /// A peer to join through. MOSAIK_BOOTSTRAP does the same
+    /// Peers to join through; may be repeated, or separated by commas. MOSAIK_BOOTSTRAP does the same
     #[arg(long, value_name = "PEER")]
-    bootstrap: Vec<String>,
+    bootstrap: Vec<PeerList>,
     /// Open a network that has only a name to anybody who knows that name. MOSAIK_PUBLIC does the same
     #[arg(long)]
     public: bool,
@@ -131,38 +134,38 @@ impl Options {
     }
 
     pub(crate) fn node(&self) -> anyhow::Result<Builder> {
-        let is_set = |variable| env::var_os(variable).is_some_and(|value| !value.is_empty());
-        // The builder would prefer the variable, which nobody expects beside a flag.
-        for (is_given, flag, variable) in [
-            (self.network.is_some(), "network", "MOSAIK_NETWORK"),
-            (!self.bootstrap.is_empty(), "bootstrap", "MOSAIK_BOOTSTRAP"),
-            (self.public, "public", "MOSAIK_PUBLIC"),
-            (self.offline, "offline", "MOSAIK_OFFLINE"),
-            (self.http.is_some(), "http", "MOSAIK_HTTP"),
-        ] {
-            ensure!(
-                !is_given || !is_set(variable),
-                "give either --{flag} or {variable}"
-            );
+        let peers = PeerList::concat(&self.bootstrap);
+        if let Some(network) = &self.network {
+            agree("network", "MOSAIK_NETWORK", |text| text == network)?;
+        }
+        if !self.bootstrap.is_empty() {
+            agree("bootstrap", "MOSAIK_BOOTSTRAP", |text| {
+                text.parse::<PeerList>().is_ok_and(|listed| listed == peers)
+            })?;
         }
         ensure!(
-            self.network.is_some() || is_set("MOSAIK_NETWORK"),
+            self.network.is_some() || value_of("MOSAIK_NETWORK").is_some(),
             "name the network with --network or MOSAIK_NETWORK"
         );
         let mut builder = Network::builder(self.network.as_deref().unwrap_or_default())
-            .bootstrap(self.bootstrap.iter().map(String::as_str))
+            .bootstrap(peers.peers())
             .catch_signals(!self.openapi)
             .env();
         if self.public {
+            agree("public", "MOSAIK_PUBLIC", is_true)?;
             builder = builder.public();
         }
         if self.one_machine {
             builder = builder.one_machine();
         }
         if self.offline {
+            agree("offline", "MOSAIK_OFFLINE", is_true)?;
             builder = builder.offline();
         }
         if let Some(address) = self.http {
+            agree("http", "MOSAIK_HTTP", |text| {
+                text.parse::<SocketAddr>() == Ok(address)
+            })?;
             builder = builder.http(address);
         }
         Ok(builder)
@@ -182,6 +185,21 @@ impl Options {
         }
         Ok(secrets)
     }
+}
+
+/// Fails if the variable of a given flag says something else. The builder would prefer the variable, which nobody expects.
+fn agree(flag: &str, variable: &str, is_equal: impl FnOnce(&str) -> bool) -> anyhow::Result<()> {
+    ensure!(
+        value_of(variable).as_deref().is_none_or(is_equal),
+        "--{flag} and {variable} differ; give only one of them"
+    );
+    Ok(())
+}
+
+/// An empty variable counts as unset.
+fn value_of(variable: &str) -> Option<String> {
+    let value = env::var_os(variable).filter(|value| !value.is_empty())?;
+    Some(value.to_string_lossy().into_owned())
 }
 
 /// Reads a file without the byte order mark that some editors add.

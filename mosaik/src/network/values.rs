@@ -9,7 +9,7 @@ use mosaik_base::{
 };
 use mosaik_net::tickets::AccessTicket;
 
-use super::bootstrap::Start;
+use super::bootstrap::{Bootstrap, Start};
 
 /// The largest file with a secret, in bytes.
 const MAX_FILE: u64 = 64 * 1024;
@@ -59,14 +59,27 @@ pub(super) fn switch(text: &str) -> Option<bool> {
     }
 }
 
-pub(crate) fn is_true(text: &str) -> bool {
+/// Reads the variable of a switch, which is on unless its text says no.
+pub fn is_true(text: &str) -> bool {
     switch(text).unwrap_or(true)
 }
 
 /// A comma-separated list of peers. Commas also separate the addresses of one peer, so a bare
 /// address belongs to the preceding peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct PeerList(pub(crate) Vec<Start>);
+pub struct PeerList(pub(crate) Vec<Start>);
+
+impl PeerList {
+    /// Joins the lists of an option that was given several times.
+    pub fn concat(lists: &[Self]) -> Self {
+        Self(lists.iter().flat_map(|list| &list.0).cloned().collect())
+    }
+
+    /// Returns the peers in the form that the builder takes.
+    pub fn peers(&self) -> impl Iterator<Item = Bootstrap> {
+        self.0.iter().map(Bootstrap::from)
+    }
+}
 
 impl FromStr for PeerList {
     type Err = ParseAddrError;

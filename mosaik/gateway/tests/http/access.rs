@@ -1,13 +1,26 @@
 //! Tokens, allow-lists, and the limits on a request.
 
-use std::{fs, io, net::TcpListener, os::unix::fs::PermissionsExt as _, process::Command, thread};
+use std::{
+    fs,
+    io::{self, BufRead as _, BufReader},
+    net::{TcpListener, UdpSocket},
+    os::{
+        fd::OwnedFd,
+        unix::{fs::PermissionsExt as _, net::UnixStream},
+    },
+    process::Command,
+    thread,
+};
 
 use data_encoding::HEXLOWER;
-use mosaik_tests::Wait;
+use mosaik_tests::{Child, DEADLINE, Wait};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use crate::{client::Request, site::Site};
+use crate::{
+    client::Request,
+    site::{GATEWAY, Site},
+};
 
 const NOT_ALLOWED: &str = "403 not_allowed did_not_run";
 const UNAUTHORIZED: &str = "401 unauthorized did_not_run";
@@ -256,4 +269,52 @@ fn stalled_access_log_drops_and_counts_lines() {
     gateway.terminate();
     let written = io::read_to_string(unread).unwrap().lines().count();
     assert_eq!(written + dropped, REQUESTS);
+}
+
+/// systemd connects both standard streams to a socket of its journal.
+#[test]
+fn access_log_on_standard_stream_that_is_a_socket_gets_lines() {
+    let site = Site::start();
+    let (journal, stream) = UnixStream::pair().unwrap();
+    journal.set_read_timeout(Some(DEADLINE)).unwrap();
+    // `Child` pipes the standard output, so the error stands in for it.
+    let mut command = site.command("--read till --listen 127.0.0.1:0 --access-log /dev/stderr");
+    command.stderr(OwnedFd::from(stream));
+    let gateway = Child::command(command);
+    let listening = gateway.expect("listening on");
+    Request::new(listening.split('/').nth(2).unwrap(), "GET topics/made-up").fails(NOT_ALLOWED);
+    let mut lines = BufReader::new(journal).lines();
+    assert!(lines.any(|line| line.unwrap().contains("/v1/topics/made-up")));
+}
+
+#[test]
+fn flag_beside_its_variable_is_rejected_only_if_they_differ() {
+    let silent = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
+    let [first, second] = silent
+        .each_ref()
+        .map(|socket| socket.local_addr().unwrap().to_string());
+    let peers = format!("{first},{second}");
+    let folder = tempfile::tempdir().unwrap();
+    let network = folder.path().to_str().unwrap();
+    let command = || {
+        let mut command = mosaik_tests::command(GATEWAY);
+        command.args(["--read", "till", "--listen", "127.0.0.1:0", "--offline"]);
+        command.args(["--network", network, "--bootstrap", &peers]);
+        command.args(["--http", "127.0.0.1:0"]);
+        command
+    };
+    let variables = [
+        ("MOSAIK_NETWORK", network, "other"),
+        ("MOSAIK_BOOTSTRAP", peers.as_str(), first.as_str()),
+        ("MOSAIK_OFFLINE", "yes", "no"),
+        ("MOSAIK_HTTP", "127.0.0.1:0", "[::1]:0"),
+    ];
+    let mut with_equal = command();
+    for (variable, equal, different) in variables {
+        with_equal.env(variable, equal);
+        let output = command().env(variable, different).output().unwrap();
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert!(error.contains(&format!("{variable} differ")), "{error}");
+    }
+    Child::command(with_equal).expect("listening on");
 }

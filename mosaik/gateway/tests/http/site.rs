@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use crate::client::Request;
 
-const GATEWAY: &str = env!("CARGO_BIN_EXE_mosaik-gateway");
+pub(crate) const GATEWAY: &str = env!("CARGO_BIN_EXE_mosaik-gateway");
 /// The options that expose the whole shop.
 pub(crate) const ALL: &str = "--read till --write till --read market --write market --read shop --write shop \
      --write desk --read trades --write trades --read ticks --read prices";

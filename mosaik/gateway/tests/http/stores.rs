@@ -137,6 +137,10 @@ fn write_with_a_false_condition_changes_nothing() {
         get().header("If-Match", &first).fails(FAILED);
         let list = format!("{first}, \"a,b\", {}", etag());
         put("3").header("If-Match", &list).ok();
+        let dated = || put("4").header("If-Unmodified-Since", "Sat, 29 Oct 1994 19:43:31 GMT");
+        dated().fails(INVALID);
+        dated().header("If-Match", &first).fails(FAILED);
+        dated().header("If-Match", &etag()).ok();
         put("4").header("If-Match", "*").ok();
         assert_eq!(get().ok(), "4");
         assert_eq!(delete().header("If-Match", &etag()).ok(), true);
