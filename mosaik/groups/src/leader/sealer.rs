@@ -130,7 +130,7 @@ impl Sealer {
             self.failed = VecSet::new();
             return false;
         }
-        let methods = self.methods(item);
+        let methods = self.checker.methods(item);
         methods.iter().any(|method| self.failed.contains(method))
     }
 
@@ -171,10 +171,8 @@ impl Sealer {
                 }
             };
             let failed = failure.item as usize;
-            let method = self
-                .methods(&entry.items[failed])
-                .get(failure.command as usize)
-                .copied();
+            let methods = self.checker.methods(&entry.items[failed]);
+            let method = methods.get(failure.command as usize).copied();
             seal.failures.retain(|known| known.item != failure.item);
             seal.failures.push(failure);
 
@@ -298,21 +296,6 @@ impl Sealer {
             self.charge(began.elapsed(), Some(method));
         }
         copied.map_err(|_| SubmitError::Busy)
-    }
-
-    /// The numbers of an item's commands. The commands of a hand-written state machine have none.
-    fn methods(&self, item: &Item) -> Vec<u64> {
-        let mut methods = Vec::new();
-        if let Some(batch) = item.batch()
-            && let Err(error) = self
-                .checker
-                .check(batch.count, batch.commands, &mut |number| {
-                    methods.push(number)
-                })
-        {
-            debug!(%error, "the methods of an item are unknown");
-        }
-        methods
     }
 
     fn recorder(&self) -> &Recorder {

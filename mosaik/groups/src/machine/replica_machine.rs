@@ -19,7 +19,7 @@ use mosaik_base::{
 };
 
 use super::{
-    AnyLocal, Ctx, MAX_COMMANDS, Program, StateType,
+    AnyLocal, Ctx, Item, MAX_COMMANDS, Program, StateType,
     application::{Released, Unknown},
     captured::Captured,
     ctx::Requests,
@@ -344,6 +344,18 @@ impl Machine {
         numbers: Numbers<'_>,
     ) -> Result<(), CheckError> {
         self.check_with(count, commands, numbers, false)
+    }
+
+    /// The numbers of an item's commands, as far as they can be decoded. The commands of a hand-written state machine have none.
+    pub(crate) fn methods(&self, item: &Item<impl AsRef<[u8]>>) -> Vec<u64> {
+        let mut methods = Vec::new();
+        let mut add = |number| methods.push(number);
+        if let Some(batch) = item.batch()
+            && let Err(error) = self.check(batch.count, batch.commands.as_ref(), &mut add)
+        {
+            tracing::debug!(%error, "the methods of an item are unknown");
+        }
+        methods
     }
 
     /// Like `check`, for commands that the leader is about to propose. Also [probes](Self::has_probe) them.

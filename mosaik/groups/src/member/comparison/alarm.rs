@@ -150,18 +150,10 @@ impl Comparison {
         let entries = entries.filter_map(|record| Entry::decode(&record.payload).ok());
         let mut methods = Vec::new();
         for item in entries.flat_map(|entry| entry.items) {
-            let mut add = |method| {
+            for method in self.parts.checker.methods(&item) {
                 if !methods.contains(&method) {
                     methods.push(method);
                 }
-            };
-            if let Some(batch) = item.batch()
-                && let Err(error) = self
-                    .parts
-                    .checker
-                    .check(batch.count, batch.commands, &mut add)
-            {
-                debug!(%error, "cannot name the commands");
             }
         }
         methods
