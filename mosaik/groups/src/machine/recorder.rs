@@ -73,8 +73,8 @@ struct Inner {
     drafted_term: Option<u64>,
     /// Why the last clone for a draft has failed.
     clone_failure: Option<ErrorText>,
-    /// The one method that was in each entry which this build has failed to reproduce.
-    suspect: Option<u64>,
+    /// The methods that were in each entry which this build has failed to reproduce.
+    suspects: Vec<u64>,
 }
 
 /// Why a replica does less than usual.
@@ -319,11 +319,21 @@ impl Recorder {
 
     /// The method that is known not to be deterministic.
     pub fn suspect(&self) -> Option<u64> {
-        lock(&self.inner).suspect
+        match lock(&self.inner).suspects[..] {
+            [only] => Some(only),
+            _ => None,
+        }
     }
 
-    pub(crate) fn set_suspect(&self, method: Option<u64>) {
-        lock(&self.inner).suspect = method;
+    /// Takes the methods of an entry that has differed, and returns those that were in each such entry. An entry also holds
+    /// the calls of sound methods.
+    pub(crate) fn narrow_suspects(&self, methods: Vec<u64>) -> Vec<u64> {
+        let suspects = &mut lock(&self.inner).suspects;
+        suspects.retain(|method| methods.contains(method));
+        if suspects.is_empty() {
+            *suspects = methods;
+        }
+        suspects.clone()
     }
 
     /// Waits until the standing, the marks or the events may have changed, or until [`wake`](Self::wake).

@@ -1,6 +1,6 @@
 //! Says which entry a replica cannot reproduce, and which methods are in it.
 
-use mosaik_base::{rt::lock, status::suggest};
+use mosaik_base::status::suggest;
 use tracing::{debug, info, warn};
 
 use super::Comparison;
@@ -25,7 +25,11 @@ impl Comparison {
         let mut text = self.describe_with(behind, &methods);
         let is_harmful = !self.is_other_build(behind.sealer);
         if behind.sealer.is_some() && is_harmful {
-            let suspects = self.narrow_suspects(methods, behind);
+            let suspects = match behind.is_wrong() {
+                // A mark covers all commands since the last one.
+                true => "a command".into(),
+                false => self.list(&self.recorder().narrow_suspects(methods)),
+            };
             text = format!(
                 "{suspects} is not deterministic, so each such call costs a copy of the state; take the time and \
                  random numbers from `Ctx`: {text}"
@@ -95,22 +99,6 @@ impl Comparison {
 
     pub(super) fn is_other_build(&self, sealer: Option<SealedBy>) -> bool {
         sealer.is_some_and(|sealer| sealer.build != self.parts.build)
-    }
-
-    /// Names the methods that were in each failed entry. An entry also holds the calls of sound methods.
-    fn narrow_suspects(&self, methods: Vec<u64>, behind: &Behind) -> String {
-        // A mark covers all commands since the last one.
-        if behind.is_wrong() {
-            return "a command".into();
-        }
-        let mut suspects = lock(&self.suspects);
-        suspects.retain(|method| methods.contains(method));
-        if suspects.is_empty() {
-            *suspects = methods;
-        }
-        let only = <[u64; 1]>::try_from(&suspects[..]).ok();
-        self.recorder().set_suspect(only.map(|[method]| method));
-        self.list(&suspects)
     }
 
     fn list(&self, methods: &[u64]) -> String {

@@ -50,8 +50,6 @@ pub struct Comparison {
     pub(super) offered: watch::Sender<Option<Snapshot>>,
     /// When each member of another build has last asked for a copy.
     pub(super) copiers: Mutex<VecMap<MemberId, Instant>>,
-    /// The methods that were in each entry which this build has failed to reproduce.
-    pub(super) suspects: Mutex<Vec<u64>>,
     /// Asks the leader's marker for a mark.
     pub(super) mark_wanted: Arc<Notify>,
     /// The orders of operators who have chosen this replica as the right one.
@@ -108,7 +106,6 @@ impl Comparison {
             view: Mutex::default(),
             offered: watch::Sender::default(),
             copiers: Mutex::default(),
-            suspects: Mutex::default(),
             mark_wanted: Arc::default(),
             choices: OrderQueue::default(),
             has_choice: Notify::new(),
