@@ -99,11 +99,6 @@ impl Standing {
         !self.is_torn && !self.is_wrong()
     }
 
-    /// Whether the replica must answer nothing.
-    pub fn withholds(&self) -> bool {
-        !self.is_sound()
-    }
-
     /// Whether the replica's earlier answers and events may have been wrong.
     pub(crate) fn is_disowned(&self) -> bool {
         self.is_replaced || self.is_wrong()

@@ -128,8 +128,11 @@ impl LastSnapshots {
                 }
                 // The next leader may commit the entries in flight, and its build may not reproduce them.
                 let shown = applied.recorder().position().index;
-                if let Some(draft) = drafts.facts().filter(|draft| Some(draft.last.index) > shown)
-{ drafts.save_at(draft.last, (&store, &log), limit).await?; }
+                if let Some(draft) = drafts.facts()
+                    && Some(draft.last.index) > shown
+                {
+                    drafts.save_at(draft.last, (&store, &log), limit).await?;
+                }
                 io::Result::Ok(())
             };
             if let Err(error) = written.await {

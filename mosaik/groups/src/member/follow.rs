@@ -565,7 +565,7 @@ impl Follower<'_> {
         comparison.raise(&behind).await;
         let stored = self.replica.log().ends().1.map_or(0, |last| last.index);
         let copy = comparison.fetch(source, behind.index.max(stored)).await?;
-        Ok(self.machine.follow_snapshot(copy).await?)
+        Ok(self.machine.install(copy).await?)
     }
 
     async fn apply_records(&mut self, mut records: Vec<Record>) -> Result<(), FollowError> {
@@ -649,7 +649,7 @@ impl Follower<'_> {
             ReceiveError::Store(error) => FollowError::Io(error),
         })?;
         let snapshot = receiving.finish().await?;
-        Ok(self.machine.follow_snapshot(snapshot).await?)
+        Ok(self.machine.install(snapshot).await?)
     }
 }
 

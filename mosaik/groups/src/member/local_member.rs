@@ -684,7 +684,7 @@ impl LocalMember {
         tokio::select! {
             biased;
             () = self.until_replaced(replica) => Ok(()),
-            () = replica.comparison().recorder().until(|standing| standing.withholds()) => Ok(()),
+            () = replica.comparison().recorder().until(|standing| !standing.is_sound()) => Ok(()),
             served = served => served,
         }
     }

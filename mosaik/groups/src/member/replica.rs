@@ -69,7 +69,6 @@ pub struct Replica {
     me: MemberId,
     log: GroupLog,
     store: SnapshotStore,
-    progress: Arc<AppliedIndex>,
     applied: Applied,
     /// Answers queries from other nodes.
     checker: Arc<Machine>,
@@ -86,7 +85,6 @@ pub(crate) struct ReplicaParts {
     pub(crate) log: GroupLog,
     pub(crate) store: SnapshotStore,
     pub(crate) applied: Applied,
-    pub(crate) progress: Arc<AppliedIndex>,
     pub(crate) checker: Arc<Machine>,
     pub(crate) comparison: Arc<Comparison>,
     pub(crate) turns: Turns,
@@ -210,7 +208,6 @@ impl Replica {
             me: parts.me,
             log: parts.log,
             store: parts.store,
-            progress: parts.progress,
             applied: parts.applied,
             checker: parts.checker,
             comparison: parts.comparison,
@@ -244,7 +241,7 @@ impl Replica {
 
     /// Replaces the log through `index` with a snapshot, and takes those entries off the disk.
     pub async fn compact_through(&self, index: u64) -> Result<(), Kept> {
-        self.progress.wait_for(index).await;
+        self.progress().wait_for(index).await;
         let expiry = self.expiry();
         let mut facts = self.applied.watch_facts();
         let failure = async {
@@ -292,7 +289,7 @@ impl Replica {
     }
 
     pub fn progress(&self) -> &Arc<AppliedIndex> {
-        &self.progress
+        self.applied.visible()
     }
 
     pub fn comparison(&self) -> &Arc<Comparison> {
@@ -488,7 +485,7 @@ impl Replica {
                 tracing::debug!(?marked, "no mark was set before the pause");
             }
         }
-        let shown = self.progress.get().unwrap_or(0);
+        let shown = self.progress().get().unwrap_or(0);
         if !self.comparison.has_shown(to, shown).await {
             return Err(unmatched());
         }
@@ -559,7 +556,7 @@ impl Replica {
     pub fn query(&self, query: &[u8]) -> Result<Vec<u8>, QueryError> {
         let answer = self.checker.query(query);
         // An undo may have left the state before an entry that callers have seen.
-        match self.progress.covers(0) {
+        match self.progress().covers(0) {
             true => answer,
             false => Err(QueryError::Restoring),
         }

@@ -306,18 +306,14 @@ impl RaftMachine {
     /// Fails if an entry cannot be applied. The error is fatal for the replica.
     pub(crate) async fn follow(&mut self, records: &[Record]) -> Result<(), FatalError> {
         for record in records {
-            let Some(items) = self.follow_one(record).await? else {
+            consume_budget().await;
+            let Some(items) = self.apply_record(record).await? else {
                 break;
             };
             self.expect(record, items);
         }
         self.publish();
         Ok(())
-    }
-
-    async fn follow_one(&mut self, record: &Record) -> Result<Option<Vec<ItemReply>>, FatalError> {
-        consume_budget().await;
-        self.apply_record(record).await
     }
 
     /// Applies an entry. Returns `None` if the replica is behind, or falls behind at that entry.
@@ -377,7 +373,8 @@ impl RaftMachine {
             }
             // A recovery also replays entries that never committed, so no local caller gets these results.
             for record in &records {
-                self.follow_one(record).await.map_err(io::Error::other)?;
+                consume_budget().await;
+                self.apply_record(record).await.map_err(io::Error::other)?;
             }
         }
     }
@@ -406,14 +403,6 @@ impl RaftMachine {
     /// Whether a snapshot may replace the log now.
     pub(crate) fn allows_snapshot(&self) -> bool {
         self.applier.recorder().is_sound()
-    }
-
-    /// Installs a snapshot, for a member that follows without Raft.
-    ///
-    /// # Errors
-    /// Fails if the snapshot cannot be restored or stored.
-    pub(crate) async fn follow_snapshot(&mut self, snapshot: Snapshot) -> io::Result<()> {
-        self.install(snapshot).await
     }
 
     /// Turns the whole log, including uncommitted entries, into the first snapshot of a new
@@ -478,7 +467,11 @@ impl RaftMachine {
         self.applied.publish(&self.applier);
     }
 
-    async fn install(&mut self, snapshot: Snapshot) -> io::Result<()> {
+    /// Installs a snapshot from openraft, or from the source of a member that follows without Raft.
+    ///
+    /// # Errors
+    /// Fails if the snapshot cannot be restored or stored.
+    pub(crate) async fn install(&mut self, snapshot: Snapshot) -> io::Result<()> {
         let last = snapshot.header().last;
         let mut transfer = None;
         // Restore before purging the log, so that an unusable snapshot loses no entries.

@@ -110,7 +110,7 @@ impl Turn {
                 biased;
                 () = revoked.cancelled() => {}
                 () = deposed => {}
-                () = own.recorder().until(Standing::withholds) => {}
+                () = own.recorder().until(|standing| !standing.is_sound()) => {}
                 () = watch_lead(&watched, other) => {}
             }
         }

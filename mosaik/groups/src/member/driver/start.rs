@@ -130,7 +130,7 @@ fn open_machine(
         checker: checker.clone(),
         log: host.log().clone(),
         store: store.clone(),
-        progress: progress.clone(),
+        progress,
         names: Box::new(move |number| shared.program().name(number)),
         peers: Box::new(peers),
     });
@@ -142,7 +142,6 @@ fn open_machine(
         log: host.log().clone(),
         store,
         applied,
-        progress,
         checker,
         comparison,
         turns: host.parts().turns.clone(),
