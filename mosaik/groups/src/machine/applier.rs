@@ -282,9 +282,6 @@ impl Applier {
         place: u32,
         item: Item<&[u8]>,
     ) -> Result<(ItemReply, Option<Request>), ApplyError> {
-        let form = item.batch().map(|batch| (batch.schema, batch.independent));
-        let (schema, independent) = form.unwrap_or_default();
-        let principal = item.principal();
         let state = &mut self.state;
         let reply = match item {
             Item::Open { .. } if state.superseded.is_some() => ItemReply::Superseded,
@@ -296,42 +293,20 @@ impl Applier {
                 state.sessions.close(session);
                 ItemReply::Closed
             }
-            Item::Commands {
-                request,
-                count,
-                commands,
-            }
-            | Item::Calls {
-                request,
-                count,
-                commands,
-            }
-            | Item::Tagged(Batch {
-                request,
-                count,
-                commands,
-                ..
-            })
-            | Item::OnBehalf(
-                _,
-                Batch {
-                    request,
-                    count,
-                    commands,
-                    ..
-                },
-            ) => match self.begin(id.index, request)? {
-                Some(reply) => reply,
-                // The batch was encoded for another schema, so its bytes could decode to other values.
-                None if schema != self.state.schema.tag => ItemReply::OtherSchema,
-                None if self.state.sessions.is_full(request.session) => ItemReply::Ahead,
-                None => {
-                    let batch = (count, commands);
-                    let reply =
-                        self.apply_batch(id, place, request, principal, batch, independent)?;
-                    return Ok((reply, Some(request)));
+            Item::Commands { .. } | Item::Calls { .. } | Item::Tagged(_) | Item::OnBehalf(..) => {
+                let batch = item.batch().expect("these items hold commands");
+                let request = batch.request;
+                match self.begin(id.index, request)? {
+                    Some(reply) => reply,
+                    // The batch was encoded for another schema, so its bytes could decode to other values.
+                    None if batch.schema != self.state.schema.tag => ItemReply::OtherSchema,
+                    None if self.state.sessions.is_full(request.session) => ItemReply::Ahead,
+                    None => {
+                        let reply = self.apply_batch(id, place, item.principal(), batch)?;
+                        return Ok((reply, Some(request)));
+                    }
                 }
-            },
+            }
             Item::Withdraw { request } => match self.begin(id.index, request)? {
                 Some(reply) => reply,
                 None => return Ok((ItemReply::Withdrawn, Some(request))),
@@ -446,12 +421,12 @@ impl Applier {
         &mut self,
         id: LogId,
         place: u32,
-        request: Request,
         principal: Option<Principal>,
-        (count, commands): (u32, &[u8]),
-        independent: bool,
+        batch: Batch<&&[u8]>,
     ) -> Result<ItemReply, ApplyError> {
         let index = id.index;
+        let count = batch.count;
+        let commands = *batch.commands;
         let unknown = |error: CheckError| {
             let reason = error.to_string();
             ApplyError::Fatal(FatalError::Unknown { index, reason })
@@ -461,7 +436,7 @@ impl Applier {
         let panicked = self.failures.iter().find(|failure| failure.item == place);
         // For independent calls, the commands before the panic are still applied.
         let most = panicked.map_or(count, |panic| panic.command);
-        if let Some(panic) = panicked.filter(|_| !independent) {
+        if let Some(panic) = panicked.filter(|_| !batch.independent) {
             // The batch has no effect, but it is in the log, so its commands count as used.
             let checked = self
                 .machine
@@ -474,7 +449,7 @@ impl Applier {
             let message = panic.message.clone();
             return Ok(ItemReply::Panicked { command, message });
         }
-        let Some(caller) = self.state.sessions.peer(request.session) else {
+        let Some(caller) = self.state.sessions.peer(batch.request.session) else {
             return Ok(ItemReply::Expired);
         };
         let mut ctx = self.context(id, place, caller);
@@ -485,7 +460,7 @@ impl Applier {
         let numbers = &mut |number| used.add(number);
         let machine = &mut self.machine;
         let ends = Vec::new();
-        let mut calls = independent.then_some(IndependentCalls { most, ends });
+        let mut calls = batch.independent.then_some(IndependentCalls { most, ends });
         let applied = machine.apply(&ctx, count, commands, outputs, numbers, calls.as_mut());
         if machine.take_stray_completion() {
             self.stray_completion = Some(index);
