@@ -33,11 +33,9 @@ use crate::{
         seal::{Behind, Mark},
     },
     snapshot::{format::Snapshot, store::SnapshotStore},
-    storage::{GroupLog, Kind, Record},
+    storage::{GroupLog, Kind, READ_BYTES, Record},
 };
 
-/// Approximate size of one log read: 1 MiB.
-pub(crate) const READ_BYTES: usize = 1024 * 1024;
 /// The number of entries that the search for the newest mark reads at once.
 const SEARCH_STEP: u64 = 32;
 /// Initial and maximum delay before an undo is retried.

@@ -39,11 +39,9 @@ use crate::{
         store::SnapshotStore,
         transfers::Transfer,
     },
-    storage::{GroupLog, Record, WriteError, purged_terms},
+    storage::{GroupLog, READ_BYTES, Record, WriteError, purged_terms},
 };
 
-/// Approximate size of one batch of entries: 1 MiB.
-const READ_BYTES: usize = 1024 * 1024;
 /// The keep-alive interval on an idle stream.
 const TICK: Duration = Duration::from_secs(1);
 /// How late a keep-alive may be, besides two round trips, before the observer picks the next source.

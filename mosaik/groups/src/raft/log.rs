@@ -24,11 +24,8 @@ use super::{
 };
 use crate::{
     proto::log_size_index::LogSizeIndex,
-    storage::{Failure, GroupLog, LogId, Op, ReadError, Record, WriteError},
+    storage::{Failure, GroupLog, LogId, Op, READ_BYTES, ReadError, Record, WriteError},
 };
-
-/// Approximate size limit of one read: 1 MiB, which fits in a network frame.
-const READ_BYTES: usize = 1024 * 1024;
 
 /// A shared handle to a group's log. Serves openraft as both log store and log reader.
 #[derive(Clone)]

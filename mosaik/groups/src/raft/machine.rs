@@ -40,11 +40,9 @@ use crate::{
         session::Holder,
     },
     snapshot::{format::Snapshot, store::SnapshotStore},
-    storage::{GroupLog, LogId, Op, Record, log_metadata},
+    storage::{GroupLog, LogId, Op, READ_BYTES, Record, log_metadata},
 };
 
-/// Approximate size limit of one log read: 1 MiB.
-const READ_BYTES: usize = 1024 * 1024;
 /// Maximum number of entries that are applied before watchers are notified.
 const PUBLISH_EVERY: u64 = 256;
 /// The same limit in time. openraft merges queued commits, and a result must wait for at most one later slow command.

@@ -9,12 +9,10 @@ use bytes::Bytes;
 use openraft::EntryPayload;
 
 use super::types::RaftEntry;
-use crate::storage::{GroupLog, Kind, Record};
+use crate::storage::{GroupLog, Kind, READ_BYTES, Record};
 
 /// Approximate size limit of the commands that openraft holds for the replica: 32 MiB.
 pub(super) const MAX_AHEAD: u64 = 32 * 1024 * 1024;
-/// Approximate size limit of one log read: 1 MiB.
-const READ_BYTES: usize = 1024 * 1024;
 
 /// Adds the size of an entry to `ahead`, and removes the entry's commands if the sum exceeds the limit.
 pub(super) fn limit(mut entry: RaftEntry, ahead: &mut u64) -> RaftEntry {

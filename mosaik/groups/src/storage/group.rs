@@ -21,6 +21,9 @@ use super::{
 };
 use crate::proto::log_size_index::LogSizeIndex;
 
+/// Approximate size limit of one log read: 1 MiB, so that the entries fit in a network frame.
+pub(crate) const READ_BYTES: usize = 1024 * 1024;
+
 /// A shared handle to a group's open log. Opening the log again fences this handle.
 ///
 /// Readers see a write as soon as it is submitted, before it is durable.

@@ -41,7 +41,7 @@ pub use self::redb::aside;
 #[cfg(test)]
 pub(crate) use error::Refusal;
 pub(crate) use error::{Failure, OpenError, ReadError, WriteError, is_full};
-pub(crate) use group::GroupLog;
+pub(crate) use group::{GroupLog, READ_BYTES};
 pub(crate) use handle::Storage;
 pub(crate) use record::{Kind, LogId, MAX_PAYLOAD, Record, Vote};
 pub(crate) use state::{GroupState, Op};

@@ -7,12 +7,11 @@ use super::Comparison;
 use crate::{
     machine::Entry,
     proto::seal::{Aspect, Behind, Cause, SealedBy},
+    storage::READ_BYTES,
 };
 
 /// Maximum number of methods that a text names.
 const MAX_NAMED: usize = 5;
-/// Approximate size limit of the entries that are searched for methods: 1 MiB.
-const READ_BYTES: usize = 1024 * 1024;
 
 impl Comparison {
     /// Reports that the replica has fallen behind.

@@ -24,14 +24,11 @@ use crate::{
     proto::founding::message::Record,
     schema::{FIRST_REVISION, GroupSchema, Placed, SchemaState, Selector},
     snapshot::store::SnapshotStore,
-    storage::{GroupLog, GroupState, Kind, OpenError, log_metadata},
+    storage::{GroupLog, GroupState, Kind, OpenError, READ_BYTES, log_metadata},
 };
 
 /// The format of the file: this byte, the encoded [`StoredSchemas`], and the BLAKE3 digest of both.
 const FORMAT: u8 = 2;
-
-/// Approximate size of one log read when scanning for values: 1 MiB.
-const READ_BYTES: usize = 1024 * 1024;
 
 /// The advice for a program that does not fit the stored schemas.
 const ADVICE: &str = "start the program that wrote it, give a renamed field its old name as a \
