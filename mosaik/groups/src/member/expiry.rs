@@ -53,10 +53,7 @@ impl Expiry {
     pub(super) async fn run(self) {
         let mut last_snapshot = rt::now();
         loop {
-            let covered = self
-                .store
-                .current()
-                .map(|snapshot| snapshot.header().last.index);
+            let covered = self.store.last().map(|last| last.index);
             let position = self.recorder.position();
             let were_all_present = self.check_voters().is_ok();
             rt::sleep(LINGER).await;

@@ -79,7 +79,7 @@ pub(super) async fn run(node: Node, applied: Applied, store: SnapshotStore, chec
 
 /// One past the last entry of the current snapshot.
 fn covered(store: &SnapshotStore) -> u64 {
-    LogId::next_index(store.current().map(|snapshot| snapshot.header().last))
+    LogId::next_index(store.last())
 }
 
 /// The snapshots that the members of a node write at an orderly stop. Clones share them.

@@ -665,7 +665,7 @@ async fn compact(
     compaction.expire_through(*store.expired().borrow());
     compaction.set_size_limit(machine.size_limit());
     compaction.set_stored(store.bytes_on_disk());
-    let covered = || LogId::next_index(store.current().map(|snapshot| snapshot.header().last));
+    let covered = || LogId::next_index(store.last());
     let before = covered();
     let applied = LogId::next_index(machine.last());
     if log.sizes(|log| compaction.snapshot(log, before, applied)) || machine.owes_checkpoint() {
@@ -738,11 +738,11 @@ mod tests {
                 .await
                 .unwrap();
             machine.follow(&[record]).await.unwrap();
-            let before = store.current().map(|s| s.header().last);
+            let before = store.last();
             compact(&log, &store, &mut machine, &mut compaction)
                 .await
                 .unwrap();
-            let after = store.current().map(|s| s.header().last);
+            let after = store.last();
             snapshots += u32::from(before != after);
             let held = log.sizes(|log| log.bytes(0..u64::MAX));
             assert!(held <= 5 * mib + 256 * 1024, "{held} bytes at {index}");

@@ -459,8 +459,8 @@ impl RaftMachine {
 
     fn publish(&mut self) {
         self.make_visible();
-        if let Some(current) = self.store.current() {
-            self.applier.forget_until(current.header().last);
+        if let Some(last) = self.store.last() {
+            self.applier.forget_until(last);
         }
         self.applied.publish(&self.applier);
     }
@@ -589,10 +589,7 @@ impl Drop for RaftMachine {
         let Some(receiver) = self.applied.take_last_image_wish() else {
             return;
         };
-        let covered = self
-            .store
-            .current()
-            .map(|snapshot| snapshot.header().last.index);
+        let covered = self.store.last().map(|last| last.index);
         // The last snapshot replaces the log. So it must shorten the next replay, and its state must be whole,
         // sound, and without values that only a replay restores.
         if self.applier.last_command().max(self.applier.unrepeatable()) > covered

@@ -194,6 +194,11 @@ impl SnapshotStore {
         current.map(|current| current.snapshot)
     }
 
+    /// The last entry that the current snapshot covers.
+    pub(crate) fn last(&self) -> Option<LogId> {
+        self.current().map(|snapshot| snapshot.header().last)
+    }
+
     pub(crate) fn spare(&self) -> Option<Snapshot> {
         self.shared.state().spare.clone()
     }
@@ -201,11 +206,7 @@ impl SnapshotStore {
     /// Makes a locally written snapshot the spare, unless the current snapshot is at least as new.
     pub(crate) async fn keep_spare(&self, log: &GroupLog, snapshot: Snapshot) -> io::Result<()> {
         let replacing = self.shared.replacing.lock().await;
-        let last = snapshot.header().last;
-        if self
-            .current()
-            .is_some_and(|current| current.header().last >= last)
-        {
+        if self.last() >= Some(snapshot.header().last) {
             return Ok(());
         }
         let pointer = Pointer::new(snapshot.header(), snapshot.name())?.encode()?;

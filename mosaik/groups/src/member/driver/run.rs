@@ -626,10 +626,7 @@ impl Driver {
                 self.host.peer_table().present_again(&member);
                 self.host.secure_snapshot().await;
                 self.stop_replica().await;
-                let snapshot = replica
-                    .store()
-                    .current()
-                    .map(|snapshot| snapshot.header().last);
+                let snapshot = replica.store().last();
                 self.host.keep_committed_log(snapshot).await?;
                 self.follow(charter).await?;
             }
