@@ -135,17 +135,14 @@ pub(super) fn pairs<'a>(
 type Child = (Option<String>, Ref, Ref);
 
 fn children((here, a): (Ref, &Type), (there, b): (Ref, &Type), work: &mut usize) -> Vec<Child> {
-    let inner = |ty: &Type| match ty {
-        Type::Struct {
-            body: Body::NewType(inner),
-            ..
-        } => Some(*inner),
-        _ => None,
-    };
     *work += 1;
     match (a, b) {
-        _ if inner(a).or(inner(b)).is_some() => {
-            vec![(None, inner(a).unwrap_or(here), inner(b).unwrap_or(there))]
+        _ if a.newtype().or(b.newtype()).is_some() => {
+            vec![(
+                None,
+                a.newtype().unwrap_or(here),
+                b.newtype().unwrap_or(there),
+            )]
         }
         (Type::Struct { name, body }, Type::Struct { body: other, .. }) => {
             fields(name, body, other, work)

@@ -228,6 +228,17 @@ impl Type {
         }
     }
 
+    /// The type that a newtype struct wraps.
+    pub(super) fn newtype(&self) -> Option<Ref> {
+        match self {
+            Self::Struct {
+                body: Body::NewType(inner),
+                ..
+            } => Some(*inner),
+            _ => None,
+        }
+    }
+
     /// Whether this is an integer of 64 bits or more, which JavaScript would round.
     pub(super) fn is_wide(&self) -> bool {
         matches!(self, Self::I64 | Self::I128 | Self::U64 | Self::U128)

@@ -123,10 +123,10 @@ impl Comparison<'_> {
         let read = self.reader.table.get(read_at);
         match (written, read) {
             _ if written.is_json() || read.is_json() => {}
-            _ if let Some(inner) = newtype(written) => {
+            _ if let Some(inner) = written.newtype() => {
                 self.enqueue(name, [inner, read_at], is_certain);
             }
-            _ if let Some(inner) = newtype(read) => {
+            _ if let Some(inner) = read.newtype() => {
                 self.enqueue(name, [written_at, inner], is_certain);
             }
             // The writer may always leave these empty.
@@ -300,16 +300,6 @@ fn find<'a, 's>(
         let spelling = spellings.iter().find(|name| is_named(names, name))?;
         Some((index, *spelling))
     })
-}
-
-fn newtype(ty: &Type) -> Option<Ref> {
-    match ty {
-        Type::Struct {
-            body: Body::NewType(inner),
-            ..
-        } => Some(*inner),
-        _ => None,
-    }
 }
 
 /// Whether the scalar `read` takes each value of the scalar `written`.
