@@ -43,7 +43,8 @@ pub struct GroupStatus {
     pub durable: bool,
     /// The peers that this member refuses, or that refuse this member.
     pub refusals: Vec<(PeerId, PeerRefusal)>,
-    /// The reasons for the current membership. Only the leader knows them.
+    /// Lines for people that are no [problems](GroupProblem), such as the reasons for the membership, the waits of a
+    /// deployment, and past repairs. No code decides on them.
     pub membership_notes: Vec<String>,
     /// Set while this member's replica runs.
     pub replica: Option<ReplicaStatus>,
