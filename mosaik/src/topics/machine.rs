@@ -11,7 +11,7 @@ use super::state::{
     consumer::{Claim, Commit, Renew},
     delayed::{AppendDue, Delay, DelayedOrder},
     log::{Command, Log},
-    once::{AppendOnce, DelayOnce},
+    once::AppendOnce,
     order::Order,
     queue_upkeep::QueueUpkeep,
     runs::{AppendInRun, Runs},
@@ -41,7 +41,7 @@ struct Entry {
     decode: fn(&[u8]) -> Decoded<'_>,
 }
 
-const COMMANDS: [Entry; 13] = [
+const COMMANDS: [Entry; 12] = [
     entry::<Append>(),
     entry::<AppendInRun>(),
     entry::<Claim>(),
@@ -54,7 +54,6 @@ const COMMANDS: [Entry; 13] = [
     entry::<DelayedOrder>(),
     entry::<QueueUpkeep>(),
     entry::<AppendOnce>(),
-    entry::<DelayOnce>(),
 ];
 
 const fn entry<C: Command>() -> Entry {

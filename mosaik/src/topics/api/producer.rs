@@ -18,17 +18,17 @@ use crate::{
     topics::{
         client::{
             access::Access,
-            batcher::{Batcher, OnceKey, Queued, check_size},
+            batcher::{Batcher, OnceKey, Queued},
             codec::Codec,
-            delay,
         },
         error::AppendError,
         proto::pipeline::MAX_IN_FLIGHT,
         sent::Sent,
         state::{
             block::Record,
-            delayed::{DelayedId, DueTime, Waiting},
+            delayed::{DelayedId, DueTime},
             limits::{Capacity, Limits},
+            once::NewDelayed,
             position::TopicPosition,
         },
     },
@@ -219,20 +219,24 @@ impl<T: Serialize + 'static> DurableProducer<T> {
     /// appended once the clock of the topic's leader reaches its time, or later if the topic is full or offline. Messages with
     /// the same time keep the order in which the topic has accepted them.
     ///
+    /// A delayed message takes the same way to the topic as a plain one. So concurrent calls share a sync, the topic accepts
+    /// them in the order in which they were first polled, and [`flush`](Self::flush) waits for them.
+    ///
     /// With the returned id, an [operator](crate::topics::operator::Operator::cancel_delayed) can cancel the message.
-    /// [`flush`](Self::flush) does not wait for this call.
     ///
     /// # Errors
     ///
     /// Fails with [`AppendError::Full`] beyond [`max_delayed`](crate::topics::TopicBuilder::max_delayed), by default 100,000 waiting
-    /// messages or 64 MiB.
+    /// messages or 64 MiB. That fails no other message. A topic whose log is full still takes delayed messages, but they fail
+    /// together with a plain message of this producer that is in flight.
     ///
     /// After [`AppendError::InDoubt`] or [`AppendError::Closed`], the message may have been stored. If you intend to retry,
     /// use [`send_after_once`](Self::send_after_once) from the first attempt on.
     ///
     /// # Cancel safety
     ///
-    /// If you drop the future, the message may still be stored.
+    /// The message is queued when the future is first polled. If you drop the future after that,
+    /// the message may still be stored.
     ///
     /// # Examples
     ///
@@ -332,17 +336,16 @@ impl<T: Serialize + 'static> DurableProducer<T> {
             .codec
             .encode(&datum)
             .map_err(|why| AppendError::Encode(why.into()))?;
-        check_size(payload.len())?;
         let id = once.unwrap_or_else(|| DelayedId(rt::random_bytes()));
-        let message = Waiting {
+        let message = NewDelayed {
             id,
-            is_once: once.is_some(),
-            layout: writer.layout,
+            request: once.map(|_| writer.request_digest(None, [payload.as_slice()])),
+            time,
             key,
             payload: payload.into(),
         };
-        let key_use = delay::send(&self.access, writer, message, time, self.max_delayed).await?;
-        Sent::new(id, key_use)
+        let queued = self.batcher.push_delayed(message, self.max_delayed)?;
+        Sent::new(id, queued.accepted().await?)
     }
 
     fn push(

@@ -2,6 +2,9 @@
 //!
 //! A batch takes further messages until it is full, or until no other batch is in flight. So only full batches overlap, and a slow
 //! feed does not send more and smaller batches.
+//!
+//! Delayed messages travel in the same batches as plain ones, so they keep their order, and a producer that alternates between the
+//! two kinds still fills its batches.
 
 use std::{
     collections::BTreeMap,
@@ -23,8 +26,8 @@ use crate::{
         state::{
             append::{Append, BATCH_BYTES},
             block::{MAX_DATUM, Record},
-            limits::Limits,
-            once::{AppendOnce, AppendedOnce},
+            limits::{Capacity, Limits},
+            once::{AppendOnce, AppendedOnce, KeyUse, NewDelayed},
             position::{Hash, TopicPosition, shortened},
         },
     },
@@ -36,8 +39,10 @@ const MAX_QUEUED: usize = 256 << 20;
 ///
 /// Gain in `tests/compare`, row "disk bytes of a member for each byte": 2.1 with the room, 3.0 without.
 const HEADROOM: usize = 4 << 10;
-/// The most keys of `send_once` in a batch, which bounds its answer.
+/// The most keys of `send_once` and delayed messages in a batch, which bounds its answer.
 const MAX_KEYS: usize = 4096;
+/// The most bytes that the id, the request, the time and the key of a delayed message add to its payload.
+const DELAYED_HEADER: usize = 64;
 /// The interval at which a batch in flight is checked for an outage.
 const CHECK: Duration = Duration::from_secs(1);
 /// The least time between the beginnings of two runs. It limits the log entries that a producer wastes on a topic that keeps
@@ -71,8 +76,9 @@ struct Queue {
     last: Option<Queued>,
     /// The number of failures, each of which has emptied the queue.
     failures: u64,
-    /// The number of messages that the topic has refused for their idempotency keys.
-    reused_keys: usize,
+    /// The number of stored batches in which the topic has rejected a message, and the error of the latest such message.
+    rejections: u64,
+    last_rejection: Option<AppendError>,
     run_allowed_at: Option<Instant>,
 }
 
@@ -81,12 +87,17 @@ struct OpenBatch {
     count: u32,
     once: BTreeMap<u32, Hash>,
     requests: Vec<u64>,
+    delayed: Vec<NewDelayed>,
+    max_delayed: Capacity,
+    /// The size of all messages.
+    bytes: usize,
     done: oneshot::Sender<Outcome>,
     outcome: Shared<oneshot::Receiver<Outcome>>,
 }
 
 struct Batch {
     append: AppendOnce,
+    bytes: usize,
     done: oneshot::Sender<Outcome>,
 }
 
@@ -94,7 +105,7 @@ struct Batch {
 #[derive(Clone)]
 pub(crate) struct Queued {
     outcome: Shared<oneshot::Receiver<Outcome>>,
-    /// The place in the batch.
+    /// The place among the records of the batch, or among its delayed messages.
     index: u32,
     failures: u64,
 }
@@ -109,14 +120,24 @@ impl Queued {
     }
 
     pub(crate) async fn sent(self) -> Result<Sent<TopicPosition>, AppendError> {
+        let index = self.index;
+        let batch = self.batch().await?;
+        Sent::new(batch.appended.position(index), batch.key_use(index))
+    }
+
+    /// Like [`sent`](Self::sent), for a delayed message.
+    pub(crate) async fn accepted(self) -> Result<KeyUse, AppendError> {
+        let index = self.index as usize;
+        let batch = self.batch().await?;
+        let accepted = batch.delayed.get(index).copied().flatten();
+        accepted.ok_or_else(too_many_delayed)
+    }
+
+    async fn batch(self) -> Outcome {
         let closed = |_| AppendError::Closed {
             may_be_applied: true,
         };
-        let batch = self.outcome.await.map_err(closed)??;
-        Sent::new(
-            batch.appended.position(self.index),
-            batch.key_use(self.index),
-        )
+        self.outcome.await.map_err(closed)?
     }
 }
 
@@ -144,6 +165,44 @@ impl Batcher {
             let request = self.writer.request_digest(principal, [record.payload]);
             (shortened(blake3::hash(key.as_bytes())), request)
         });
+        self.enqueue(len, follows, |batch| {
+            let index = batch.count;
+            let before = batch.records.len();
+            record.write(&mut batch.records);
+            batch.bytes += batch.records.len() - before;
+            batch.count += 1;
+            if let Some((key, request)) = once {
+                batch.once.insert(index, key);
+                batch.requests.push(request);
+            }
+            index
+        })
+    }
+
+    /// Queues a delayed message. The topic rejects it if the waiting messages would exceed `limit`.
+    pub(crate) fn push_delayed(
+        self: &Arc<Self>,
+        message: NewDelayed,
+        limit: Capacity,
+    ) -> Result<Queued, AppendError> {
+        check_size(message.payload.len())?;
+        let len = message.payload.len() + DELAYED_HEADER;
+        self.enqueue(len, None, |batch| {
+            let index = batch.delayed.len() as u32;
+            batch.delayed.push(message);
+            batch.max_delayed = limit;
+            batch.bytes += len;
+            index
+        })
+    }
+
+    /// Finds a batch with room for `len` bytes. `add` puts the message into that batch, and returns its place there.
+    fn enqueue(
+        self: &Arc<Self>,
+        len: usize,
+        follows: Option<&Queued>,
+        add: impl FnOnce(&mut OpenBatch) -> u32,
+    ) -> Result<Queued, AppendError> {
         let mut queue = lock(&self.queue);
         if queue.bytes + len > MAX_QUEUED {
             return Err(AppendError::Unavailable(
@@ -156,7 +215,8 @@ impl Batcher {
             ));
         }
         let is_full = queue.open.as_ref().is_some_and(|batch| {
-            batch.records.len() + len > self.batch_bytes || batch.once.len() >= MAX_KEYS
+            batch.bytes + len > self.batch_bytes
+                || batch.once.len() + batch.delayed.len() >= MAX_KEYS
         });
         if is_full {
             // The next batch is likely to fill up too, and a buffer that grows is copied.
@@ -165,19 +225,14 @@ impl Batcher {
             self.has_filled.notify_one();
         }
         let mut batch = queue.open.take().unwrap_or_else(|| OpenBatch::new(0));
+        let before = batch.bytes;
+        let index = add(&mut batch);
+        queue.bytes += batch.bytes - before;
         let queued = Queued {
             outcome: batch.outcome.clone(),
-            index: batch.count,
+            index,
             failures: queue.failures,
         };
-        queue.bytes -= batch.records.len();
-        record.write(&mut batch.records);
-        queue.bytes += batch.records.len();
-        if let Some((key, request)) = once {
-            batch.once.insert(queued.index, key);
-            batch.requests.push(request);
-        }
-        batch.count += 1;
         queue.open = Some(batch);
         let was_idle = queue.last.replace(queued.clone()).is_none();
         drop(queue);
@@ -193,17 +248,18 @@ impl Batcher {
 
     /// Waits for the messages that are in flight.
     pub(crate) async fn flush(&self) -> Result<(), AppendError> {
-        let (last, reused_before) = {
+        let (last, rejections) = {
             let queue = lock(&self.queue);
-            (queue.last.clone(), queue.reused_keys)
+            (queue.last.clone(), queue.rejections)
         };
         if let Some(last) = last {
-            last.stored().await?;
+            last.batch().await?;
         }
-        // Unlike any other failure, a reused key does not fail the messages behind it.
-        match lock(&self.queue).reused_keys == reused_before {
-            true => Ok(()),
-            false => Err(AppendError::KeyReused),
+        // Unlike any other failure, the rejection of a single message does not fail the messages behind it.
+        let queue = lock(&self.queue);
+        match &queue.last_rejection {
+            Some(error) if queue.rejections != rejections => Err(error.clone()),
+            _ => Ok(()),
         }
     }
 
@@ -258,7 +314,7 @@ impl Queue {
         }
     }
 
-    /// Moves the open batch to the pipeline, and returns its size.
+    /// Moves the open batch to the pipeline, and returns the size of its records.
     fn close_batch(&mut self) -> usize {
         let Some(batch) = self.open.take() else {
             return 0;
@@ -271,10 +327,15 @@ impl Queue {
         };
         let append = AppendOnce {
             requests: batch.requests,
+            delayed: batch.delayed,
+            max_delayed: batch.max_delayed,
             ..append.into()
         };
-        let done = batch.done;
-        self.pipeline.push(Batch { append, done });
+        self.pipeline.push(Batch {
+            append,
+            bytes: batch.bytes,
+            done: batch.done,
+        });
         len
     }
 
@@ -282,8 +343,11 @@ impl Queue {
     fn answer(&mut self, verdict: Verdict<Batch, AppendedOnce, AppendError>) {
         match verdict {
             Verdict::Stored(batch, appended) => {
-                self.bytes -= batch.append.batch.records.len();
-                self.reused_keys += appended.reused.len();
+                self.bytes -= batch.bytes;
+                if let Some(error) = rejection(&appended) {
+                    self.rejections += 1;
+                    self.last_rejection = Some(error);
+                }
                 drop(batch.done.send(Ok(Arc::new(appended))));
             }
             Verdict::Failed {
@@ -313,7 +377,21 @@ impl Queue {
     }
 }
 
-pub(crate) fn check_size(len: usize) -> Result<(), AppendError> {
+/// The error of a message that the topic has rejected, although it has stored the rest of the batch.
+fn rejection(batch: &AppendedOnce) -> Option<AppendError> {
+    if !batch.reused.is_empty() || batch.delayed.contains(&Some(KeyUse::Reused)) {
+        return Some(AppendError::KeyReused);
+    }
+    batch.delayed.contains(&None).then(too_many_delayed)
+}
+
+fn too_many_delayed() -> AppendError {
+    AppendError::Full(
+        "too many delayed messages wait; see `max_delayed` and `max_delayed_bytes`".into(),
+    )
+}
+
+fn check_size(len: usize) -> Result<(), AppendError> {
     if len > MAX_DATUM {
         return Err(AppendError::Encode(format!(
             "it has {len} bytes, and the limit is {MAX_DATUM}: send it in parts"
@@ -330,6 +408,9 @@ impl OpenBatch {
             count: 0,
             once: BTreeMap::new(),
             requests: Vec::new(),
+            delayed: Vec::new(),
+            max_delayed: Capacity::default(),
+            bytes: 0,
             done,
             outcome: outcome.shared(),
         }
@@ -361,7 +442,8 @@ impl Drop for Sending {
             }
             *queue = Queue {
                 failures: queue.failures,
-                reused_keys: queue.reused_keys,
+                rejections: queue.rejections,
+                last_rejection: queue.last_rejection.take(),
                 ..Queue::default()
             };
         }

@@ -4,7 +4,6 @@ pub(super) mod access;
 pub(super) mod batcher;
 pub(super) mod codec;
 pub(super) mod cursor;
-pub(super) mod delay;
 mod heartbeat;
 pub(super) mod holder;
 pub(super) mod reader;

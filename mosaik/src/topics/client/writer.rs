@@ -41,7 +41,7 @@ type Submitted<T> = Result<Result<T, GroupError>, AppendError>;
 pub(crate) struct Writer {
     pub(crate) caller: Caller,
     pub(crate) codec: Codec,
-    pub(crate) layout: u64,
+    layout: u64,
     /// Each command that has been in flight for longer than its timeout holds a clone.
     overdue: Arc<()>,
     was_full: AtomicBool,
@@ -162,9 +162,9 @@ impl Writer {
         (is_offline && Arc::strong_count(&self.overdue) > 1).then(obstacle)
     }
 
-    /// Sends a batch once. Without idempotency keys, the plain command suffices.
+    /// Sends a batch once. Without idempotency keys and delayed messages, the plain command suffices.
     async fn submit_alone(&self, batch: &AppendOnce) -> Submitted<Result<AppendedOnce, Declined>> {
-        if !batch.requests.is_empty() {
+        if !batch.is_plain() {
             return self.submit(batch).await;
         }
         let output = self.submit(&batch.batch).await?;
@@ -177,7 +177,7 @@ impl Writer {
         mut batch: AppendOnce,
         place: Place,
     ) -> Submitted<Option<AppendedOnce>> {
-        if !batch.requests.is_empty() {
+        if !batch.is_plain() {
             batch.place = Some(place);
             return Ok(self.submit(&batch).await?.map(Result::ok));
         }
@@ -202,10 +202,7 @@ impl Writer {
     }
 
     /// Lists the layouts that the own type reads. Fails unless those include all retained layouts.
-    pub(super) async fn registration(
-        &self,
-        known: &[(Layout, bool)],
-    ) -> Result<Registration, AppendError> {
+    async fn registration(&self, known: &[(Layout, bool)]) -> Result<Registration, AppendError> {
         let unfit = |why| {
             AppendError::Refused(format!(
                 "its type cannot read the messages that the topic retains: {why}"

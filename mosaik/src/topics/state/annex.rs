@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     delayed::{AppendDue, Delay, Delayed, DelayedOrder},
     log::{Command as _, Log},
-    once::{AppendOnce, DelayOnce, Requests},
+    once::{AppendOnce, Requests},
     queue_upkeep::QueueUpkeep,
     runs::{AppendInRun, Runs},
 };
@@ -34,7 +34,6 @@ pub(crate) const LEVELS: Levels = Levels {
         (number(DelayedOrder::NAME), Level::V5),
         (number(QueueUpkeep::NAME), Level::V5),
         (number(AppendOnce::NAME), Level::V6),
-        (number(DelayOnce::NAME), Level::V6),
     ],
     store_annex: store,
     digest_annex: digest,

@@ -148,6 +148,16 @@ impl Delayed {
         wire::mix(self.sum, self.next_number)
     }
 
+    /// Adds the message of a producer.
+    pub(super) fn accept(&mut self, message: Waiting, time: DueTime, ctx: &Ctx) {
+        let due = match time {
+            DueTime::At(time) => time,
+            // The group's time is rounded down, and no message may come early.
+            DueTime::After(delay) => delay.saturating_add(ctx.now_millis() + 1),
+        };
+        self.insert(due, message);
+    }
+
     fn insert(&mut self, due: u64, message: Waiting) {
         let number = self.next_number;
         self.next_number += 1;
@@ -200,6 +210,8 @@ impl<'de> Deserialize<'de> for Delayed {
 }
 
 /// Stores a message that is due later. Does nothing if the topic knows the message's id.
+///
+/// Only logs of format level 5 have this command. A producer sends its delayed messages in its batches (`state/once.rs`).
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Delay {
     pub(crate) message: Waiting,
@@ -251,12 +263,7 @@ impl Command for Delay {
         }
         let kept = admit_layout(log, message.layout, self.registration.as_ref())?;
         register_layout(log, kept, self.registration.as_ref());
-        let due = match self.time {
-            DueTime::At(time) => time,
-            // The group's time is rounded down, and no message may come early.
-            DueTime::After(delay) => delay.saturating_add(ctx.now_millis() + 1),
-        };
-        log.annex.delayed.insert(due, message);
+        log.annex.delayed.accept(message, self.time, ctx);
         Ok(())
     }
 }

@@ -1,16 +1,19 @@
-//! The idempotency keys of `send_once` and of delayed messages, and the commands that compare their requests.
+//! The idempotency keys of `send_once` and of delayed messages, and the command for a batch with such keys or messages.
 
 use std::collections::{BTreeMap, VecDeque};
 
+use bytes::Bytes;
+use mosaik_streams::Key;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    append::{Append, Appended, Declined},
-    delayed::Delay,
-    limits::TICK,
+    append::{Append, Appended, Declined, admit_layout, register_layout},
+    block::MAX_DATUM,
+    delayed::{DelayedId, DueTime, Waiting},
+    limits::{Capacity, TICK},
     log::{Command, Log},
     position::{Hash, TopicPosition},
-    runs::{AppendInRun, Place},
+    runs::Place,
 };
 use crate::groups::Ctx;
 
@@ -59,7 +62,10 @@ impl OnceKeys {
     }
 }
 
-/// Appends a batch, and reports each message whose key another request has used. Needs format level 6.
+/// Stores a batch that has idempotency keys or delayed messages. Needs format level 6.
+///
+/// If the topic declines the batch, it stores none of its messages. Otherwise it rejects single messages: each one whose key
+/// another request has used, and each delayed message beyond the limit.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct AppendOnce {
     pub(crate) batch: Append,
@@ -67,8 +73,19 @@ pub(crate) struct AppendOnce {
     pub(crate) requests: Vec<u64>,
     /// Whether one reused key keeps all messages out.
     pub(crate) is_atomic: bool,
-    /// See [`AppendInRun`].
+    /// See [`AppendInRun`](super::runs::AppendInRun).
     pub(crate) place: Option<Place>,
+    /// The delayed messages, in the order of their sends. They have the layout of `batch`.
+    pub(crate) delayed: Vec<NewDelayed>,
+    /// The producer's limit for all waiting messages. It travels in the command, because all replicas must decide alike.
+    pub(crate) max_delayed: Capacity,
+}
+
+impl AppendOnce {
+    /// Whether a plain [`Append`] has the same effect.
+    pub(crate) fn is_plain(&self) -> bool {
+        self.requests.is_empty() && self.delayed.is_empty()
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,6 +93,8 @@ pub(crate) struct AppendedOnce {
     pub(crate) appended: Appended,
     /// The indices of the records whose keys another request has used, in order. The topic has not stored those records.
     pub(crate) reused: Vec<u32>,
+    /// The result for each delayed message, or `None` if the limit has kept it out.
+    pub(crate) delayed: Vec<Option<KeyUse>>,
 }
 
 impl AppendedOnce {
@@ -101,8 +120,10 @@ impl From<Append> for AppendOnce {
 
 impl From<Appended> for AppendedOnce {
     fn from(appended: Appended) -> Self {
-        let reused = Vec::new();
-        Self { appended, reused }
+        Self {
+            appended,
+            ..Self::default()
+        }
     }
 }
 
@@ -112,7 +133,11 @@ impl Command for AppendOnce {
 
     fn apply(self, log: &mut Log, ctx: &Ctx) -> Self::Output {
         let batch = self.batch;
-        if self.requests.len() != batch.once.len() || batch.delivery.is_some() {
+        let is_too_large = |message: &NewDelayed| message.payload.len() > MAX_DATUM;
+        if self.requests.len() != batch.once.len()
+            || batch.delivery.is_some()
+            || self.delayed.iter().any(is_too_large)
+        {
             return Err(Declined::Invalid("the batch is malformed".into()));
         }
         let mut fresh = Requests::new();
@@ -127,29 +152,89 @@ impl Command for AppendOnce {
             }
         }
         if self.is_atomic && !reused.is_empty() {
-            let appended = Appended::default();
-            return Ok(AppendedOnce { appended, reused });
+            return Ok(AppendedOnce {
+                reused,
+                ..AppendedOnce::default()
+            });
         }
 
-        // The batch skips each record with a known key, whatever its request is.
-        let appended = match self.place {
-            Some(place) => {
-                let appended = AppendInRun { place, batch }.apply(log, ctx);
-                appended.ok_or_else(|| Declined::Later("the run has ended".into()))?
+        if self
+            .place
+            .is_some_and(|place| !log.annex.runs.expects(place))
+        {
+            return Err(Declined::Later("the run has ended".into()));
+        }
+        let layout = batch.layout;
+        let has_delayed = !self.delayed.is_empty();
+        if has_delayed {
+            log.begin(ctx);
+            if log.declared.is_none() {
+                return Err(Declined::undeclared());
             }
-            None => batch.apply(log, ctx)?,
+            let kept = admit_layout(log, layout, batch.registration.as_ref())?;
+            register_layout(log, kept, batch.registration.as_ref());
+        }
+        let appended = if has_delayed && batch.records.is_empty() && batch.once.is_empty() {
+            // Delayed messages need no room in the log, so even a full topic takes them.
+            Appended::default()
+        } else {
+            // The batch skips each record with a known key, whatever its request is.
+            batch.apply(log, ctx)?
         };
+
+        // Nothing can decline the batch from here on, so a producer never sends a stored message again.
         log.annex.requests.extend(fresh);
-        Ok(AppendedOnce { appended, reused })
+        let store = |message: NewDelayed| message.store(log, ctx, layout, self.max_delayed);
+        let delayed = self.delayed.into_iter().map(store).collect();
+        if let Some(place) = self.place {
+            log.annex.runs.advance(place);
+        }
+        Ok(AppendedOnce {
+            appended,
+            reused,
+            delayed,
+        })
     }
 }
 
-/// Stores a delayed message whose id stands for an idempotency key. Needs format level 6.
+/// A delayed message in a batch.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct DelayOnce {
-    pub(crate) delay: Delay,
-    /// The digest of the request.
-    pub(crate) request: u64,
+pub(crate) struct NewDelayed {
+    pub(crate) id: DelayedId,
+    /// The digest of the request, if the id stands for an idempotency key.
+    pub(crate) request: Option<u64>,
+    pub(crate) time: DueTime,
+    pub(crate) key: Option<Key>,
+    pub(crate) payload: Bytes,
+}
+
+impl NewDelayed {
+    /// Returns `None` if the message does not fit into `limit`.
+    fn store(self, log: &mut Log, ctx: &Ctx, layout: u64, limit: Capacity) -> Option<KeyUse> {
+        let id = self.id;
+        // Even a topic at its limit answers a repetition.
+        if log.knows_delayed(id) {
+            return Some(match log.annex.requests.get(&id.0) {
+                Some(first) if Some(*first) != self.request => KeyUse::Reused,
+                _ => KeyUse::Repeated,
+            });
+        }
+        if !limit.admits(log.annex.delayed.size(), self.payload.len()) {
+            return None;
+        }
+        if let Some(request) = self.request {
+            log.annex.requests.insert(id.0, request);
+        }
+        let message = Waiting {
+            id,
+            is_once: self.request.is_some(),
+            layout,
+            key: self.key,
+            payload: self.payload,
+        };
+        log.annex.delayed.accept(message, self.time, ctx);
+        Some(KeyUse::New)
+    }
 }
 
 /// Says whether a topic has already known the idempotency key of a message.
@@ -159,22 +244,4 @@ pub(crate) enum KeyUse {
     Repeated,
     /// Another request has used the key.
     Reused,
-}
-
-impl Command for DelayOnce {
-    const NAME: &'static str = "topic.delay_once";
-    type Output = Result<KeyUse, Declined>;
-
-    fn apply(self, log: &mut Log, ctx: &Ctx) -> Self::Output {
-        let id = self.delay.message.id;
-        if log.knows_delayed(id) {
-            return Ok(match log.annex.requests.get(&id.0) {
-                Some(first) if *first != self.request => KeyUse::Reused,
-                _ => KeyUse::Repeated,
-            });
-        }
-        self.delay.apply(log, ctx)?;
-        log.annex.requests.insert(id.0, self.request);
-        Ok(KeyUse::New)
-    }
 }

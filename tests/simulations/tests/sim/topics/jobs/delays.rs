@@ -1,7 +1,11 @@
 //! Messages that are sent for a later time.
 
-use std::{assert_matches, time::UNIX_EPOCH};
+use std::{
+    assert_matches,
+    time::{Duration, UNIX_EPOCH},
+};
 
+use futures::{FutureExt as _, future::join_all};
 use mosaik::{
     insight::Code,
     topics::{AppendError, DelayedId},
@@ -41,6 +45,61 @@ fn delayed_jobs_come_on_time_across_a_restart() {
             let due = began + seconds * SECOND;
             assert!((due..due + SECOND).contains(&topic.world.elapsed()));
         }
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn concurrent_messages_keep_their_order_while_the_leader_fails() {
+    with_store(3, ROOMY, async |topic| {
+        let leader = topic.leader().await;
+        let send = async |number: u64| {
+            // The first hundred are sent at once, and the others during the failure.
+            let pause = Duration::from_millis(4 * number.saturating_sub(100));
+            if !pause.is_zero() {
+                topic.world.sleep(pause).await;
+            }
+            let message = job(0, number);
+            match number % 4 {
+                0 => topic.producer.send(message).await.map(drop),
+                _ => topic.producer.send_at(UNIX_EPOCH, message).await.map(drop),
+            }
+        };
+        let failure = async {
+            topic.world.sleep(SECOND / 5).await;
+            leader.host.crash().await;
+        };
+        let (sent, ()) = futures::join!(join_all((0..300).map(&send)), failure);
+        assert_eq!(sent, vec![Ok(()); 300]);
+
+        let mut reader = topic.reader().build();
+        let mut received = Vec::new();
+        for _ in 0..300 {
+            received.push(reader.recv().await.unwrap().0.number);
+        }
+        // The sort is stable, so it only separates the two kinds.
+        let mut expected = Vec::from_iter(0..300);
+        for numbers in [&mut received, &mut expected] {
+            numbers.sort_by_key(|number: &u64| number.is_multiple_of(4));
+        }
+        assert_eq!(received, expected);
+    });
+}
+
+#[test]
+fn message_beyond_the_limit_fails_only_itself_and_the_flush() {
+    with_store(1, PLAIN, async |topic| {
+        let producer = Item::topic_builder(&topic.desk).max_delayed(1).producer();
+        assert_eq!(producer.send_after(DAY, item(1)).now_or_never(), None);
+        let (rejected, plain, flushed) = futures::join!(
+            producer.send_after(DAY, item(2)),
+            producer.send(item(3)),
+            producer.flush(),
+        );
+        assert_matches!(rejected, Err(AppendError::Full(_)));
+        assert_eq!(plain.unwrap().offset(), 1);
+        assert_matches!(flushed, Err(AppendError::Full(_)));
+        assert_eq!(topic.orders().get(TOPIC).await.unwrap().delayed, 1);
     });
 }
 
