@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 
 use super::{
     fixtures::{within, *},
-    memory::Fabric,
+    memory::{Conditions, Fabric},
     *,
 };
 
@@ -32,6 +32,35 @@ async fn frames_pass_and_end_explicitly() {
         assert_eq!((finished, end), (Ok(()), Ok(None)));
         assert_eq!(within(far.rx.recv()).await, Ok(None));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn saturated_route_is_shared_between_streams() {
+    const LARGE: usize = 1_000_000;
+    let fabric = Fabric::default();
+    let carrier = CarrierConfig::memory(fabric.clone());
+    let (_a, _b, out, mut near, back, mut far) = streams(carrier).await;
+    fabric.set_conditions(Conditions {
+        bandwidth: Some(100_000),
+        ..Conditions::lan()
+    });
+    let began = rt::now();
+    near.0.write_all(&vec![7; LARGE]).await.unwrap();
+
+    // A stream that is reset gives its share of the route back.
+    let (mut other, _unread) = out.open_bi().await.unwrap();
+    other.write_all(&vec![8; LARGE]).await.unwrap();
+    let _accepted = within(back.accept_bi()).await.unwrap();
+    other.reset(CloseCode::Done);
+    let mut received = BytesMut::with_capacity(2 * LARGE);
+    assert!(within(far.1.read_buf(&mut received)).await.unwrap() > 0);
+    assert!(began.elapsed() < Duration::from_millis(100));
+
+    let read = async { while far.1.read_buf(&mut received).await.unwrap() > 0 {} };
+    let (finished, ()) = within(async { tokio::join!(near.0.finish(), read) }).await;
+    assert_eq!((finished, received.len()), (Ok(()), LARGE));
+    let took = began.elapsed();
+    assert!((10.0..10.1).contains(&took.as_secs_f64()), "{took:?}");
 }
 
 #[tokio::test]

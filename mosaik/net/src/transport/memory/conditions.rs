@@ -13,6 +13,8 @@ const MIN_RETRANSMIT: Duration = Duration::from_millis(20);
 const MAX_LOSSES: u32 = 8;
 /// Maximum extra delay of a reordered packet, as a multiple of the latency.
 const OVERTAKEN: u32 = 4;
+/// The number of turns that streams get in one second on a route with limited bandwidth.
+const TURNS_PER_SECOND: u64 = 100;
 
 /// The network conditions between two hosts, in one direction.
 ///
@@ -29,7 +31,8 @@ pub struct Conditions {
     /// The fraction of packets delayed so that later packets overtake them, from 0 to 1. Default:
     /// 0.
     pub reordering: f64,
-    /// Throughput in bytes per second. Excess data is queued. Default: unlimited.
+    /// Throughput in bytes per second. Busy streams share it evenly, so a small message doesn't wait
+    /// behind a large transfer. Default: unlimited.
     pub bandwidth: Option<u64>,
 }
 
@@ -75,6 +78,12 @@ impl Conditions {
             Some(bandwidth) => Duration::from_secs_f64(len as f64 / bandwidth.max(1) as f64),
             None => Duration::ZERO,
         }
+    }
+
+    /// The most bytes that a stream may send before the other streams get their turn.
+    pub(super) fn turn_bytes(&self) -> Option<usize> {
+        let bytes = usize::try_from(self.bandwidth? / TURNS_PER_SECOND).unwrap_or(usize::MAX);
+        Some(bytes.max(PACKET))
     }
 
     /// Samples how long `len` bytes are in flight, including retransmissions.

@@ -28,6 +28,9 @@ use crate::transport::{Alpn, BindError};
 const FIRST_PORT: u16 = 49_152;
 /// Maximum delay between healing a cut and retransmitting the lost data.
 const RECOVERY: Duration = Duration::from_millis(500);
+/// A stream's turn begins this long before the route is free. Timers fire up to a millisecond late,
+/// and the route must not idle meanwhile.
+const TURN_LEAD: Duration = Duration::from_millis(2);
 
 thread_local! {
     static AMBIENT: RefCell<Option<Fabric>> = const { RefCell::new(None) };
@@ -499,6 +502,23 @@ impl Direction {
     /// Sends data now. Returns its arrival time, assuming that the route is not cut.
     pub(super) fn send(&self, bytes: &[u8]) -> Instant {
         self.fabric.state().send(self.from, self.to, bytes)
+    }
+
+    /// The most bytes that a stream may send in one turn. `None` if the bandwidth is unlimited.
+    pub(super) fn turn_bytes(&self) -> Option<usize> {
+        if self.from == self.to {
+            return None;
+        }
+        let state = self.fabric.state();
+        state.conditions(self.from, self.to).turn_bytes()
+    }
+
+    /// When a stream that has just had its turn may send again: once the route has transmitted all
+    /// data so far.
+    pub(super) fn next_turn(&self) -> Option<Instant> {
+        let state = self.fabric.state();
+        let free_at = state.routes.get(&(self.from, self.to))?.occupied?;
+        free_at.checked_sub(TURN_LEAD)
     }
 
     /// The mean latency of the reverse route.

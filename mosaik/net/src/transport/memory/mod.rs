@@ -6,6 +6,7 @@
 //!
 //! - Lost data is retransmitted and arrives later.
 //! - Bytes stay ordered within a stream, but streams can overtake each other.
+//! - Streams share a route with limited bandwidth evenly, and a large write arrives piece by piece.
 //! - A connection to a silent peer times out.
 //! - A dial keeps retrying.
 //! - A close notification may never arrive.

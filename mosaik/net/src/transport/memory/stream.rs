@@ -1,4 +1,9 @@
 //! The halves of an in-memory stream.
+//!
+//! As in QUIC, a write completes once its bytes fit into the stream's window. On a route with
+//! unlimited bandwidth, they depart at once. Otherwise a stream sends only a few packets in each
+//! turn, and then waits until the route has transmitted them. So the route's queue stays short, and
+//! a ping or a new connection doesn't wait for the megabytes of another stream.
 
 use std::{
     collections::VecDeque,
@@ -24,11 +29,18 @@ struct Pipe {
 
 #[derive(Debug, Default)]
 struct Flow {
+    /// Written bytes that wait for the stream's turn. [`send_backlog`] sends them.
+    backlog: VecDeque<Bytes>,
+    /// When the stream may send again, if its route has limited bandwidth.
+    next_turn: Option<Instant>,
     /// Unread segments with their arrival times.
     segments: VecDeque<(Instant, Bytes)>,
+    /// The size of `backlog` and `segments`.
     buffered: usize,
-    /// Arrival time of the last written segment.
+    /// Arrival time of the last sent segment.
     last: Option<Instant>,
+    /// Whether the end of the stream waits behind the backlog.
+    is_ending: bool,
     /// Arrival time of the end of the stream.
     end: Option<Instant>,
     /// Arrival time and code of the sender's reset.
@@ -113,7 +125,7 @@ impl SendHalf {
             let Self { pipe, side, .. } = self;
             let direction = side.direction.clone();
             side.open()?;
-            let due = side.step(pipe, |flow| {
+            let pushed = side.step(pipe, |flow| {
                 if let Some((due, code)) = flow.stopped {
                     return Step::Due(due, Some(Err(LinkError::Stream(code))));
                 }
@@ -121,12 +133,18 @@ impl SendHalf {
                 if room == 0 {
                     return Step::Wait;
                 }
-                Step::Done(Ok(
-                    flow.push(&direction, bytes.split_to(room.min(bytes.len())))
-                ))
+                let had_backlog = !flow.backlog.is_empty();
+                flow.push(&direction, bytes.split_to(room.min(bytes.len())));
+                let begins_backlog = !had_backlog && !flow.backlog.is_empty();
+                Step::Done(Ok((flow.last, begins_backlog)))
             });
-            let due = due.await??;
-            self.announce(due);
+            let (due, begins_backlog) = pushed.await??;
+            if begins_backlog {
+                rt::spawn_detached(send_backlog(self.pipe.clone(), self.side.clone()));
+            }
+            if let Some(due) = due {
+                self.announce(due);
+            }
         }
         Ok(())
     }
@@ -154,7 +172,10 @@ impl SendHalf {
 
     /// Ends the stream, and waits until the other end's transport has acknowledged all data.
     pub(in crate::transport) async fn finish(&mut self) -> Result<(), LinkError> {
-        let end = self.end();
+        let end = match self.end() {
+            Some(end) => end,
+            None => self.backlog_sent().await?,
+        };
         self.announce(end);
         let Self { pipe, side, .. } = self;
         let mut out = side.out.clone();
@@ -175,15 +196,24 @@ impl SendHalf {
         }
     }
 
-    /// Marks the end of the stream. Returns when the marker reaches the receiver.
-    fn end(&self) -> Instant {
-        let due = self.side.direction.send(&[]);
-        let mut flow = self.pipe.flow();
-        let due = due.max(flow.last.unwrap_or(due));
-        let end = *flow.end.get_or_insert(due);
-        drop(flow);
+    /// Marks the end of the stream. Returns when the marker reaches the receiver, unless the marker
+    /// waits behind a backlog.
+    fn end(&self) -> Option<Instant> {
+        let end = self.pipe.flow().send_end(&self.side.direction);
         self.pipe.changed.notify_waiters();
         end
+    }
+
+    /// Waits until the end of the stream has left, and returns its arrival time.
+    async fn backlog_sent(&mut self) -> Result<Instant, LinkError> {
+        let Self { pipe, side, .. } = self;
+        let sent = side.step(pipe, |flow| match (flow.end, flow.stopped, flow.reset) {
+            (Some(end), ..) => Step::Done(Ok(end)),
+            (_, Some((due, code)), _) => Step::Due(due, Some(Err(LinkError::Stream(code)))),
+            (_, _, Some((_, code))) => Step::Done(Err(LinkError::Stream(code))),
+            (None, None, None) => Step::Wait,
+        });
+        sent.await?
     }
 
     pub(in crate::transport) fn reset(&mut self, code: CloseCode) {
@@ -191,6 +221,32 @@ impl SendHalf {
         self.announce(due);
         self.pipe.flow().reset = Some((due, code));
         self.pipe.changed.notify_waiters();
+    }
+}
+
+/// Sends a stream's backlog turn by turn, until it is empty or the stream has failed.
+async fn send_backlog(pipe: Arc<Pipe>, mut side: Side) {
+    loop {
+        let turn = pipe.flow().next_turn.unwrap_or_else(rt::now);
+        tokio::select! {
+            biased;
+            _ = side.closed.wait_for(Option::is_some) => return,
+            // A cut postpones the turn.
+            () = passage::arrived(&mut side.out, turn) => {}
+        }
+        let mut flow = pipe.flow();
+        let is_stopped = flow.stopped.is_some_and(|(due, _)| due <= rt::now());
+        if is_stopped || flow.reset.is_some() {
+            return;
+        }
+        flow.take_turn(&side.direction);
+        if flow.is_ending {
+            flow.send_end(&side.direction);
+        }
+        pipe.changed.notify_waiters();
+        if flow.backlog.is_empty() {
+            return;
+        }
     }
 }
 
@@ -261,15 +317,47 @@ impl Drop for RecvHalf {
 }
 
 impl Flow {
-    /// Queues bytes sent now, and returns their arrival time.
-    fn push(&mut self, direction: &Direction, bytes: Bytes) -> Instant {
-        let due = direction.send(&bytes);
-        // Segments of one stream arrive in order.
-        let due = due.max(self.last.unwrap_or(due));
-        self.last = Some(due);
+    /// Takes written bytes, and begins to send them if it is the stream's turn.
+    fn push(&mut self, direction: &Direction, bytes: Bytes) {
+        let has_turn =
+            self.backlog.is_empty() && self.next_turn.is_none_or(|turn| turn <= rt::now());
         self.buffered += bytes.len();
-        self.segments.push_back((due, bytes));
-        due
+        self.backlog.push_back(bytes);
+        if has_turn {
+            self.take_turn(direction);
+        }
+    }
+
+    /// Sends as much of the backlog as one turn allows.
+    fn take_turn(&mut self, direction: &Direction) {
+        let limit = direction.turn_bytes();
+        let mut left = limit.unwrap_or(usize::MAX);
+        while left > 0
+            && let Some(mut rest) = self.backlog.pop_front()
+        {
+            let bytes = rest.split_to(left.min(rest.len()));
+            if !rest.is_empty() {
+                self.backlog.push_front(rest);
+            }
+            left -= bytes.len();
+            let due = direction.send(&bytes);
+            // Segments of one stream arrive in order.
+            let due = due.max(self.last.unwrap_or(due));
+            self.last = Some(due);
+            self.segments.push_back((due, bytes));
+        }
+        self.next_turn = limit.and_then(|_| direction.next_turn());
+    }
+
+    /// Sends the end of the stream, and returns its arrival time. Behind a backlog, only notes it.
+    fn send_end(&mut self, direction: &Direction) -> Option<Instant> {
+        self.is_ending = !self.backlog.is_empty();
+        if self.is_ending {
+            return None;
+        }
+        let due = direction.send(&[]);
+        let due = due.max(self.last.unwrap_or(due));
+        Some(*self.end.get_or_insert(due))
     }
 
     /// Moves bytes from the first segment to `buffer`, and returns their count.
