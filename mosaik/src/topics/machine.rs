@@ -9,7 +9,7 @@ use super::state::{
     annex::LEVELS,
     append::Append,
     consumer::{Claim, Commit, Renew},
-    delayed::{AppendDue, Delay, DelayedOrder},
+    delayed::{AppendDue, AppendDueBy, Delay, DelayedOrder},
     log::{Command, Log},
     once::AppendOnce,
     order::Order,
@@ -41,7 +41,7 @@ struct Entry {
     decode: fn(&[u8]) -> Decoded<'_>,
 }
 
-const COMMANDS: [Entry; 12] = [
+const COMMANDS: [Entry; 13] = [
     entry::<Append>(),
     entry::<AppendInRun>(),
     entry::<Claim>(),
@@ -54,6 +54,7 @@ const COMMANDS: [Entry; 12] = [
     entry::<DelayedOrder>(),
     entry::<QueueUpkeep>(),
     entry::<AppendOnce>(),
+    entry::<AppendDueBy>(),
 ];
 
 const fn entry<C: Command>() -> Entry {
@@ -120,7 +121,12 @@ impl Application for Log {
             },
         );
         // Only the leader itself sends these commands, which can drop messages.
-        for name in [Upkeep::NAME, AppendDue::NAME, QueueUpkeep::NAME] {
+        for name in [
+            Upkeep::NAME,
+            AppendDue::NAME,
+            AppendDueBy::NAME,
+            QueueUpkeep::NAME,
+        ] {
             interface.guard(name, |_| Right::Operator, |_| None);
         }
         INBOX.declare(&mut interface);

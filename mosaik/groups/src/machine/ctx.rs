@@ -240,6 +240,12 @@ impl Ctx {
         scope.unwrap_or_else(|| panic!("this group has no timer `{method}`"))
     }
 
+    /// The format level under whose rules the command runs.
+    #[doc(hidden)]
+    pub fn level(&self) -> Level {
+        self.level
+    }
+
     /// Whether a command that would lose a part of its work must [fail](crate::common::guard::refuse). Before format level 6 it
     /// succeeded, and a replay of such an entry must do the same.
     #[doc(hidden)]

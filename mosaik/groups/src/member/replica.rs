@@ -388,6 +388,11 @@ impl Replica {
         Some(self.clock()?.peek(self.applied.time()))
     }
 
+    /// The time of day, checked against the voters' clocks, if Raft runs.
+    pub fn time_of_day(&self) -> Option<u64> {
+        Some(self.clock()?.time_of_day())
+    }
+
     /// Describes a group time that most clocks do not confirm.
     pub(crate) fn time_doubt(&self) -> Option<&'static str> {
         self.clock()?.doubt(self.applied.time())

@@ -96,6 +96,13 @@ impl Groups {
         replica.time()
     }
 
+    /// The time of day on this node, checked against the clocks of a group's voters.
+    pub(crate) fn time_of_day_in(&self, group: GroupId) -> Option<u64> {
+        let member = self.peer_table().local_member(&group)?;
+        let replica = member.serving().borrow().clone()?;
+        replica.time_of_day()
+    }
+
     /// The latest time that the clock of each holder of a group can show now. A silent holder without an earlier reading is left out.
     pub(crate) async fn clocks_of(&self, group: GroupId) -> Vec<u64> {
         let peers = self.peer_table();

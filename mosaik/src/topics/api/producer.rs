@@ -255,6 +255,8 @@ impl<T: Serialize + 'static> DurableProducer<T> {
 
     /// Like [`send_after`](Self::send_after), with a time of day. If that time has passed, the message is appended at once.
     ///
+    /// The message waits for the wall clock of the topic's leader, also after that clock has been set back.
+    ///
     /// # Errors
     ///
     /// See [`send_after`](Self::send_after).

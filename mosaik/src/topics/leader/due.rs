@@ -10,7 +10,7 @@ use crate::{
     topics::{
         client::access::{RETRY, insist},
         member::replica::{RECHECK, TopicReplica},
-        state::{delayed::AppendDue, log::Log},
+        state::{delayed::AppendDueBy, log::Log},
     },
 };
 
@@ -19,14 +19,15 @@ pub(crate) async fn run(replica: &TopicReplica, lead: &Caller) -> anyhow::Result
     let mut retry = RETRY;
     loop {
         let due = replica.until_work(next_due).await;
-        let wait = Duration::from_millis(due.saturating_sub(replica.now()));
+        let now = replica.times();
+        let wait = Duration::from_millis(due.millis_from(now));
         if !wait.is_zero() {
-            // An earlier message may arrive, and the group's time may jump.
+            // An earlier message may arrive, and the clocks may jump.
             let changed = replica.until_work(move |log| (next_due(log) != Some(due)).then_some(()));
             _ = rt::timeout(wait.min(RECHECK), changed).await;
             continue;
         }
-        match insist(lead, &AppendDue).await? {
+        match insist(lead, &AppendDueBy(now)).await? {
             Ok(1..) => retry.reset(),
             outcome => {
                 // The messages stay in the state, and health reports them as overdue.

@@ -16,6 +16,7 @@ use crate::{
         queue_options::QueueOptions,
         segment,
         state::{
+            delayed::Times,
             limits::Limits,
             log::{Log, SegmentId},
         },
@@ -127,6 +128,16 @@ impl TopicReplica {
         let time = self.access.reach.groups.time_of(self.group.id());
         // Without a replica, this member commits nothing.
         time.unwrap_or_else(rt::unix_millis)
+    }
+
+    /// The times by which delayed messages are due now.
+    pub(crate) fn times(&self) -> Times {
+        let group = self.now();
+        let of_day = self.access.reach.groups.time_of_day_in(self.group.id());
+        Times {
+            of_day: of_day.unwrap_or(group).min(group),
+            group,
+        }
     }
 
     pub(super) fn holds(&self, id: &SegmentId) -> bool {

@@ -12,6 +12,7 @@ use crate::topics::{
     state::{
         append::{Declined, check_pace},
         consumer::MAX_SHARES,
+        delayed::Times,
         log::Log,
     },
 };
@@ -25,7 +26,7 @@ const OVERDUE: u64 = 5_000;
 
 /// Returns `None` while the state is being restored.
 pub(super) fn status(replica: &TopicReplica) -> Option<TopicStatus> {
-    let now = replica.now();
+    let now = replica.times();
     let status = replica.group.peek(|log| describe(log, replica, now))?;
     let holdings = replica.holdings.borrow();
     Some(TopicStatus {
@@ -43,7 +44,7 @@ pub(super) fn status(replica: &TopicReplica) -> Option<TopicStatus> {
     })
 }
 
-fn describe(log: &Log, replica: &TopicReplica, now: u64) -> TopicStatus {
+fn describe(log: &Log, replica: &TopicReplica, now: Times) -> TopicStatus {
     let delayed = &log.annex.delayed;
     let program = replica.program;
     let limits = log.declared.map_or(program, |_| log.limits);
@@ -82,7 +83,7 @@ fn describe(log: &Log, replica: &TopicReplica, now: u64) -> TopicStatus {
         },
         delayed: delayed.size().count,
         delayed_bytes: delayed.size().bytes,
-        overdue: delayed.due_by(now.saturating_sub(OVERDUE)).count() as u64,
+        overdue: delayed.due_by(now.earlier_by(OVERDUE)).count() as u64,
         consumers: log.consumers.len() as u64,
         readers: readers(log, replica),
         absent_queues: absent_queues(log, replica),

@@ -14,7 +14,7 @@ use mosaik_base::wire::{self, DecodeError, EncodeError, Unwritable};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    delayed::{AppendDue, Delay, Delayed, DelayedOrder},
+    delayed::{AppendDue, AppendDueBy, Delay, Delayed, DelayedAt6, DelayedOrder},
     log::{Command as _, Log},
     once::{AppendOnce, Requests},
     queue_upkeep::QueueUpkeep,
@@ -34,6 +34,7 @@ pub(crate) const LEVELS: Levels = Levels {
         (number(DelayedOrder::NAME), Level::V5),
         (number(QueueUpkeep::NAME), Level::V5),
         (number(AppendOnce::NAME), Level::V6),
+        (number(AppendDueBy::NAME), Level::V6),
     ],
     store_annex: store,
     digest_annex: digest,
@@ -73,9 +74,10 @@ fn store(log: &dyn Any) -> Result<Vec<u8>, EncodeError> {
     if annex.is_empty() {
         return Ok(Vec::new());
     }
-    match annex.requests.is_empty() {
+    let delayed = annex.delayed.fields_at_6();
+    match annex.requests.is_empty() && delayed == DelayedAt6::default() {
         true => wire::encode(&(Level::V5.number(), annex)),
-        false => wire::encode(&(Level::V6.number(), annex, &annex.requests)),
+        false => wire::encode(&(Level::V6.number(), annex, &annex.requests, delayed)),
     }
 }
 
@@ -102,7 +104,9 @@ fn load(log: &mut dyn Any, level: Level, fields: &[u8]) -> Result<(), DecodeErro
         Level::V4 => Annex::default(),
         Level::V5 => wire::decode(fields)?,
         Level::V6 => {
-            let (annex, requests) = wire::decode(fields)?;
+            let (mut annex, requests, delayed): (Annex, Requests, DelayedAt6) =
+                wire::decode(fields)?;
+            annex.delayed.load_fields_at_6(delayed);
             Annex { requests, ..annex }
         }
     };

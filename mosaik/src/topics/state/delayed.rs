@@ -1,8 +1,13 @@
-//! The messages that wait for their time, and the commands that add, append and cancel them. All need format level 5.
+//! The messages that wait for their time, and the commands that add, append and cancel them. All need at least format level 5.
 //!
 //! A delayed message waits in the topic's [annex](super::annex), and has no offset yet. So it blocks no key and pins no
-//! segment. Once it is due by the group's time, one command removes it there and appends it to the log. From then on it
-//! is an ordinary message for consumers and workers.
+//! segment. Once it is due, one command removes it there and appends it to the log. From then on it is an ordinary message
+//! for consumers and workers.
+//!
+//! Two clocks decide when a message is due. They agree unless the voters' clocks have been set back, because the group's
+//! time never goes back, and takes ten days to make up for one. A message for a time of day waits for the leader's wall
+//! clock, or it would come early for all that time. A delay is added to the group's time, which is the only clock that a
+//! command has, so such a *relative* message waits for the group's time.
 
 use std::{
     fmt,
@@ -11,7 +16,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use mosaik_base::wire;
 use mosaik_streams::Key;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -23,9 +28,9 @@ use super::{
     log::{Command, Log},
     position::{Hash, shortened},
 };
-use crate::groups::Ctx;
+use crate::groups::{Ctx, layer::Level};
 
-/// The most blocks that one [`AppendDue`] appends.
+/// The most blocks that one [`AppendDueBy`] appends.
 const MAX_BLOCKS: usize = 256;
 
 /// Names a delayed message while it waits, so that an [operator](crate::topics::operator::Operator::cancel_delayed) can cancel it.
@@ -82,11 +87,53 @@ pub struct ParseDelayedIdError;
 pub(crate) struct Delayed {
     messages: OrdMap<Slot, Waiting>,
     slots: OrdMap<DelayedId, Slot>,
+    /// The messages that wait for the group's time. All others wait for the time of day.
+    relative: OrdSet<Slot>,
     /// The size of all payloads.
     bytes: u64,
-    /// The wrapping sum of the digests of all messages.
+    /// The wrapping sum of the digests of all messages and of the relative slots.
     sum: u64,
     next_number: u64,
+}
+
+/// The fields of [`Delayed`] that format level 6 adds. The annex stores them apart from the messages.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct DelayedAt6 {
+    relative: Vec<Slot>,
+}
+
+/// One moment on both clocks, in milliseconds since 1970.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Times {
+    /// The leader's wall clock, but never later than `group`.
+    pub(crate) of_day: u64,
+    pub(crate) group: u64,
+}
+
+impl Times {
+    pub(crate) fn earlier_by(self, millis: u64) -> Self {
+        Self {
+            of_day: self.of_day.saturating_sub(millis),
+            group: self.group.saturating_sub(millis),
+        }
+    }
+}
+
+/// The earliest due time of all messages, and that of the relative ones.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) struct NextDue {
+    of_all: u64,
+    of_relative: Option<u64>,
+}
+
+impl NextDue {
+    pub(crate) fn millis_from(self, now: Times) -> u64 {
+        let wait = self.of_all.saturating_sub(now.of_day);
+        match self.of_relative {
+            Some(due) => wait.min(due.saturating_sub(now.group)),
+            None => wait,
+        }
+    }
 }
 
 /// The place of a message in the order of appending.
@@ -116,8 +163,12 @@ impl Delayed {
         }
     }
 
-    pub(crate) fn next_due(&self) -> Option<u64> {
-        self.messages.get_min().map(|(slot, _)| slot.due)
+    pub(crate) fn next_due(&self) -> Option<NextDue> {
+        let (first, _) = self.messages.get_min()?;
+        Some(NextDue {
+            of_all: first.due,
+            of_relative: self.relative.get_min().map(|slot| slot.due),
+        })
     }
 
     pub(crate) fn get(&self, id: DelayedId) -> Option<(&Slot, &Waiting)> {
@@ -130,11 +181,30 @@ impl Delayed {
             .range((slot.map_or(Unbounded, Excluded), Unbounded))
     }
 
-    pub(crate) fn due_by(&self, time: u64) -> impl Iterator<Item = &Waiting> {
-        let due = self
-            .after(None)
-            .take_while(move |(slot, _)| slot.due <= time);
-        due.map(|(_, message)| message)
+    pub(crate) fn due_by(&self, now: Times) -> impl Iterator<Item = &Waiting> {
+        // The group's time is not behind the time of day, so up to that time, both kinds of message are due.
+        let last = Slot {
+            due: now.of_day,
+            number: u64::MAX,
+        };
+        let of_both = self.messages.range(..=last).map(|(_, message)| message);
+        let later = self.relative.range((Excluded(last), Unbounded));
+        let relative = later
+            .take_while(move |slot| slot.due <= now.group)
+            .filter_map(|slot| self.messages.get(slot));
+        of_both.chain(relative)
+    }
+
+    pub(super) fn fields_at_6(&self) -> DelayedAt6 {
+        DelayedAt6 {
+            relative: self.relative.iter().copied().collect(),
+        }
+    }
+
+    pub(super) fn load_fields_at_6(&mut self, fields: DelayedAt6) {
+        for slot in fields.relative {
+            self.make_relative(slot);
+        }
     }
 
     pub(super) fn has_layout(&self, layout: u64) -> bool {
@@ -155,13 +225,24 @@ impl Delayed {
             // The group's time is rounded down, and no message may come early.
             DueTime::After(delay) => delay.saturating_add(ctx.now_millis() + 1),
         };
-        self.insert(due, message);
+        let slot = self.insert(due, message);
+        if matches!(time, DueTime::After(_)) && has_two_clocks(ctx) {
+            self.make_relative(slot);
+        }
     }
 
-    fn insert(&mut self, due: u64, message: Waiting) {
+    fn insert(&mut self, due: u64, message: Waiting) -> Slot {
         let number = self.next_number;
         self.next_number += 1;
-        self.put(Slot { due, number }, message);
+        let slot = Slot { due, number };
+        self.put(slot, message);
+        slot
+    }
+
+    fn make_relative(&mut self, slot: Slot) {
+        if self.messages.contains_key(&slot) && self.relative.insert(slot).is_none() {
+            self.sum = self.sum.wrapping_add(wire::mix(slot.due, slot.number));
+        }
     }
 
     fn put(&mut self, slot: Slot, message: Waiting) {
@@ -176,6 +257,9 @@ impl Delayed {
         let message = self.messages.remove(&slot)?;
         self.bytes -= message.payload.len() as u64;
         self.sum = self.sum.wrapping_sub(digest_of(slot, &message));
+        if self.relative.remove(&slot).is_some() {
+            self.sum = self.sum.wrapping_sub(wire::mix(slot.due, slot.number));
+        }
         if self.messages.is_empty() {
             *self = Self::default();
         }
@@ -183,11 +267,16 @@ impl Delayed {
     }
 }
 
+/// Whether a command can make a message relative. The state of format level 5 has no room for that fact.
+fn has_two_clocks(ctx: &Ctx) -> bool {
+    ctx.level() >= Level::V6
+}
+
 fn digest_of(slot: Slot, message: &Waiting) -> u64 {
     wire::digest(&(slot, message), &[]).expect("numbers and bytes always have a digest")
 }
 
-/// Only the messages and the next number are stored. The other fields follow from them.
+/// Only the messages and the next number are stored here. The other fields follow from them, or are in [`DelayedAt6`].
 impl Serialize for Delayed {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let messages: Vec<_> = self.messages.iter().collect();
@@ -268,21 +357,43 @@ impl Command for Delay {
     }
 }
 
-/// Appends the first of the messages that are due. Only the leader sends this command.
+/// Like [`AppendDueBy`], with the group's time for all messages. Only logs of format level 5 have this command.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct AppendDue;
 
 impl Command for AppendDue {
     const NAME: &'static str = "topic.append_due";
+    type Output = Result<u64, Declined>;
+
+    fn apply(self, log: &mut Log, ctx: &Ctx) -> Self::Output {
+        let now = Times {
+            of_day: ctx.now_millis(),
+            group: ctx.now_millis(),
+        };
+        AppendDueBy(now).apply(log, ctx)
+    }
+}
+
+/// Appends the first of the messages that are due. Only the leader sends this command, with its own times. Needs format level 6.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct AppendDueBy(pub(crate) Times);
+
+impl Command for AppendDueBy {
+    const NAME: &'static str = "topic.append_due_by";
     /// The number of appended messages. If the topic declines them, they wait on in their order.
     type Output = Result<u64, Declined>;
 
     fn apply(self, log: &mut Log, ctx: &Ctx) -> Self::Output {
+        // A message gets the time of this command, which must not be before its due time.
+        let now = Times {
+            of_day: self.0.of_day.min(ctx.now_millis()),
+            group: self.0.group.min(ctx.now_millis()),
+        };
         let mut appended = 0;
         let mut bytes = 0;
         // A block has one layout, and during a deployment the layouts of two releases alternate.
         for _ in 0..MAX_BLOCKS {
-            let (batch, ids) = next_block(log, ctx.now_millis());
+            let (batch, ids) = next_block(log, now);
             if ids.is_empty() || bytes >= BATCH_BYTES {
                 break;
             }
@@ -305,7 +416,7 @@ impl Command for AppendDue {
 }
 
 /// The first due messages that fit into one block, and their ids.
-fn next_block(log: &Log, now: u64) -> (Append, Vec<DelayedId>) {
+fn next_block(log: &Log, now: Times) -> (Append, Vec<DelayedId>) {
     let room = BATCH_BYTES.min(log.limits.segment_bytes() as usize);
     let mut batch = Append::default();
     let mut records = Vec::new();
@@ -370,7 +481,14 @@ impl Command for DelayedOrder {
                 if is_early && let Some(message) = delayed.remove(id) {
                     delayed.insert(now, message);
                 }
-                delayed.get(id).is_some()
+                let Some((&slot, _)) = delayed.get(id) else {
+                    return false;
+                };
+                // The message is due by the group's time now, but the time of day may be far behind.
+                if has_two_clocks(ctx) {
+                    delayed.make_relative(slot);
+                }
+                true
             }
         }
     }
@@ -405,6 +523,25 @@ mod tests {
         assert_ne!(waiting([(5, "a"), (3, "x"), (5, "c")]).digest(), digest);
         assert_ne!(waiting([(5, "a"), (4, "b"), (5, "c")]).digest(), digest);
         assert_ne!(waiting([(5, "c"), (3, "b"), (5, "a")]).digest(), digest);
+    }
+
+    #[test]
+    fn relative_messages_keep_their_clock_in_a_decoded_copy() {
+        let mut delayed = waiting([(3, "a"), (5, "b"), (7, "c")]);
+        let digest = delayed.digest();
+        for (due, number) in [(3, 0), (7, 2)] {
+            delayed.make_relative(Slot { due, number });
+        }
+        assert_ne!(delayed.digest(), digest);
+        let mut copy: Delayed = wire::decode(&wire::encode(&delayed).unwrap()).unwrap();
+        copy.load_fields_at_6(delayed.fields_at_6());
+        assert_eq!(copy, delayed);
+
+        for (of_day, group, expected) in [(2, 2, ""), (2, 6, "a"), (3, 7, "ac"), (7, 7, "abc")] {
+            let due = copy.due_by(Times { of_day, group });
+            let payloads = Vec::from_iter(due.map(|message| message.payload[0]));
+            assert_eq!(payloads, expected.as_bytes());
+        }
     }
 
     #[test]

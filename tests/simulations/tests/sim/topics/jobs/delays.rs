@@ -104,6 +104,44 @@ fn message_beyond_the_limit_fails_only_itself_and_the_flush() {
 }
 
 #[test]
+fn messages_come_on_time_after_a_clock_was_a_day_ahead() {
+    with_store(1, PLAIN, async |topic| {
+        let world = &topic.world;
+        let producer = &topic.producer;
+        // The due time of a message reveals the time of day in the simulation.
+        let id = producer.send_after(DAY, item(0)).await.unwrap();
+        let waiting = topic.orders().delayed_message(TOPIC, id).await.unwrap();
+        let due = UNIX_EPOCH + Duration::from_millis(waiting.unwrap().due_ms);
+        let origin = due - DAY - world.elapsed();
+        assert_eq!(topic.orders().cancel_delayed(TOPIC, id).await, Ok(true));
+
+        topic.hosts[0].set_clock(86_400_000);
+        topic.send(1..=1).await;
+        topic.hosts[0].set_clock(0);
+        let mut reader = topic.reader().build();
+        receive(&mut reader, [1]).await;
+
+        let began = world.elapsed();
+        let at = |seconds: u32| origin + began + seconds * SECOND;
+        producer.send_at(at(20), item(3)).await.unwrap();
+        let id = producer.send_at(at(3600), item(4)).await.unwrap();
+        producer.send_after(8 * SECOND, item(2)).await.unwrap();
+        topic.deploy(PLAIN).await;
+        for (number, least, most) in [(2, 8, 15), (3, 19, 21)] {
+            receive(&mut reader, [number]).await;
+            let waited = world.elapsed() - began;
+            assert!(
+                (least * SECOND..most * SECOND).contains(&waited),
+                "{waited:?}"
+            );
+        }
+        assert_eq!(topic.problem(Code::DelayedOverdue).await, None);
+        assert_eq!(topic.orders().run_delayed(TOPIC, id).await, Ok(true));
+        assert!(soon(receive(&mut reader, [4])).await.is_some());
+    });
+}
+
+#[test]
 fn key_is_known_while_waiting_and_afterwards() {
     with_store(1, PLAIN, async |topic| {
         let send = async |delay, number| {
