@@ -869,7 +869,7 @@ fn parse_topic(text: &str) -> Result<String, ErrorText> {
 }
 
 /// Parses a charter id or a prefix of one.
-fn parse_charter(text: &str) -> Result<String, ErrorText> {
+pub(super) fn parse_charter(text: &str) -> Result<String, ErrorText> {
     let digits = text.bytes().all(|digit| digit.is_ascii_hexdigit());
     match digits && (4..=32).contains(&text.len()) {
         true => Ok(text.into()),

@@ -17,7 +17,7 @@ use mosaik_base::{
 use time::UtcDateTime;
 
 use super::{
-    args::{GroupKey, NetworkName, Node, SurveyOptions},
+    args::{GroupKey, NetworkName, Node, SurveyOptions, parse_charter},
     keyed, names, node,
     output::{self, Output, note, printable},
     peers::settled,
@@ -27,7 +27,10 @@ use super::{
 use crate::{
     groups::{
         ExportError,
-        recording::{Assembler, Call, Calls, Frame, LogStream, Part, Position, Reader, Writer},
+        recording::{
+            Assembler, Beginning, Call, Calls, CharterId, Frame, LogStream, Part, Position, Reader,
+            Spans, Writer, is_named,
+        },
     },
     network::Network,
 };
@@ -70,6 +73,9 @@ pub(super) struct Log {
     /// Read this recording instead of asking a member
     #[arg(long, value_name = "FILE", conflicts_with_all = ["group", "follow", "at"])]
     file: Option<PathBuf>,
+    /// Print only the entries of this charter, if the recording continues after a restore or a recovery
+    #[arg(long, value_name = "ID", conflicts_with = "group", value_parser = parse_charter)]
+    charter: Option<String>,
     /// Print only the entries from this index on
     #[arg(long, value_name = "INDEX", default_value_t = 0)]
     from: u64,
@@ -214,6 +220,9 @@ async fn log(args: &Log, interrupt: &Interrupt) -> anyhow::Result<End> {
 }
 
 fn print_file(path: &Path, printer: &mut Printer, interrupt: &Interrupt) -> anyhow::Result<End> {
+    if let Some(spans) = Spans::of_file(path)? {
+        printer.choose_charter(&spans)?;
+    }
     let mut reader = Reader::new(Box::new(File::open(path)?), Assembler::default())?;
     while !printer.is_pipe_closed
         && let Some(part) = reader.next_part()?
@@ -326,6 +335,14 @@ impl Feed<'_> {
 /// Prints the calls in the parts of a recording.
 struct Printer {
     indexes: RangeInclusive<u64>,
+    /// The beginning of the id of the charter to print. It is empty if all charters are wanted.
+    wanted_charter: String,
+    /// Whether `indexes` is limited, and nothing says yet to which charter the limits refer.
+    is_range_unplaced: bool,
+    /// The charter of the next entries.
+    charter: Option<CharterId>,
+    /// Whether each line names its charter, because there are several.
+    shows_charter: bool,
     is_json: bool,
     /// `None` before the first snapshot.
     calls: Option<Calls>,
@@ -338,31 +355,65 @@ impl Printer {
         ensure!(!indexes.is_empty(), "`--from` is after `--to`");
         Ok(Self {
             indexes,
+            wanted_charter: args.charter.clone().unwrap_or_default(),
+            is_range_unplaced: args.charter.is_none() && (args.from > 0 || args.to.is_some()),
+            charter: None,
+            shows_charter: false,
             is_json: args.json,
             calls: None,
             is_pipe_closed: false,
         })
     }
 
+    /// Refuses a range or an abbreviated id that fits several charters of a file, before any line is printed.
+    fn choose_charter(&mut self, spans: &Spans) -> anyhow::Result<()> {
+        self.shows_charter = spans.has_several_charters();
+        if std::mem::take(&mut self.is_range_unplaced) {
+            // If only one charter has these indexes, they select no entry of another.
+            let found = spans.charter_of_indexes("", &self.indexes);
+            found.context("`--from` and `--to` need `--charter`")?;
+        } else if !self.wanted_charter.is_empty() {
+            let found = spans.charter_of_indexes(&self.wanted_charter, &(0..=u64::MAX));
+            let found = found.context("`--charter` needs more digits")?;
+            ensure!(found.is_some(), "no charter has that id; {spans}");
+        }
+        Ok(())
+    }
+
+    fn begin(&mut self, beginning: &Beginning) -> anyhow::Result<()> {
+        let first = beginning.next();
+        if let Some(gap) = beginning.gap {
+            ensure!(
+                !(gap.is_new_charter && self.is_range_unplaced),
+                "{gap}, so `--from` and `--to` no longer mean the same entries"
+            );
+            note(format_args!("warning: {gap}"));
+            self.shows_charter |= gap.is_new_charter;
+        } else if first > *self.indexes.start() {
+            note(format_args!(
+                "a snapshot has replaced the entries before {first}"
+            ));
+        }
+        self.charter = Some(beginning.start.charter);
+        self.calls = Some(Calls::after(beginning)?);
+        Ok(())
+    }
+
     fn print(&mut self, part: Part) -> anyhow::Result<()> {
+        let is_charter_wanted = self
+            .charter
+            .is_some_and(|charter| is_named(charter, &self.wanted_charter));
         match (part, &mut self.calls) {
-            (Part::Beginning(beginning), _) => {
-                let first = beginning.next();
-                if let Some(gap) = beginning.gap {
-                    note(format_args!("warning: {gap}"));
-                } else if first > *self.indexes.start() {
-                    note(format_args!(
-                        "a snapshot has replaced the entries before {first}"
-                    ));
-                }
-                self.calls = Some(Calls::after(&beginning)?);
-            }
+            (Part::Beginning(beginning), _) => self.begin(&beginning)?,
             (Part::Types(types), Some(calls)) => calls.set_types(types)?,
-            (Part::Entries(entries), Some(calls)) => {
+            (Part::Entries(entries), Some(calls)) if is_charter_wanted => {
                 let names = names::known();
                 let mut out = Output::new();
-                let mut print = |call: Call| {
+                let mut print = |mut call: Call| {
                     if self.indexes.contains(&call.index) {
+                        if self.is_json || self.shows_charter {
+                            call.charter = self.charter;
+                        }
                         let line = match self.is_json {
                             true => call.to_json(Vec::new(), Vec::new()).into(),
                             false => describe(&call, &names),
@@ -403,6 +454,9 @@ fn describe(call: &Call, names: &PeerNames) -> String {
     }
     if call.is_repeated {
         line += "  sent again";
+    }
+    if let Some(charter) = call.charter {
+        line += &format!("  in charter {charter}");
     }
     line
 }

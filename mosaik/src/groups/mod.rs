@@ -193,14 +193,20 @@ pub(crate) mod solo {
 pub(crate) mod recording {
     #[cfg(feature = "cli")]
     pub(crate) use super::admin::LogStream;
-    #[cfg(feature = "cli")]
-    pub(crate) use mosaik_groups::machine::recording::{
-        Assembler, Call, Calls, Frame, Part, Position, Reader, Writer,
-    };
     pub use mosaik_groups::machine::recording::{
         Compared, Gap, ReplayError, ReplayReport, Unchecked,
     };
-    pub(crate) use mosaik_groups::machine::{StateType, recording::Rerun};
+    pub(crate) use mosaik_groups::machine::{
+        StateType,
+        recording::{Rerun, Spans},
+    };
+    #[cfg(feature = "cli")]
+    pub(crate) use mosaik_groups::{
+        machine::recording::{
+            Assembler, Beginning, Call, Calls, Frame, Part, Position, Reader, Writer, is_named,
+        },
+        proto::founding::charter::CharterId,
+    };
 }
 
 /// The supervision of tasks, which locks share with leads.

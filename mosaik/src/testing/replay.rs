@@ -5,7 +5,7 @@ use std::{
     fs::File,
     io::Write,
     marker::PhantomData,
-    path::Path,
+    path::{Path, PathBuf},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -13,7 +13,7 @@ use crate::{
     collections::ListedStore,
     groups::{
         Application, Export,
-        recording::{ReplayError, ReplayReport, Rerun, StateType},
+        recording::{ReplayError, ReplayReport, Rerun, Spans, StateType},
     },
 };
 
@@ -54,11 +54,12 @@ use crate::{
 /// of entries in memory, however long the recording is.
 ///
 /// # Errors
-/// An error ends the replay, and later calls return the same error. The only exception is
-/// [`ReplayError::OutOfReach`].
+/// An error ends the replay, and later calls return the same error. The exceptions are
+/// [`ReplayError::OutOfReach`] and [`ReplayError::Ambiguous`].
 #[doc(alias("rehearsal", "point-in-time recovery"))]
 pub struct Replay<M> {
     rerun: Rerun,
+    places: Places,
     state: PhantomData<fn() -> M>,
 }
 
@@ -68,7 +69,7 @@ impl<M: Application> Replay<M> {
     /// # Errors
     /// Fails if the file is unreadable, or if a member with the type `M` could not join the recorded group.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, ReplayError> {
-        open(StateType::of::<M>(), path.as_ref()).map(Self::new)
+        Self::new(StateType::of::<M>(), path.as_ref())
     }
 
     /// Calls `read` with the state after the last applied entry.
@@ -92,21 +93,25 @@ impl<S: ListedStore> Replay<S> {
         let of = listing
             .state_type
             .expect("the listing of a store has its type");
-        open(of, path.as_ref()).map(Self::new)
+        Self::new(of, path.as_ref())
     }
 }
 
 impl<M> Replay<M> {
-    fn new(rerun: Rerun) -> Self {
-        Self {
-            rerun,
+    fn new(of: &'static StateType, path: &Path) -> Result<Self, ReplayError> {
+        Ok(Self {
+            rerun: open(of, path)?,
+            places: Places {
+                path: path.into(),
+                known: None,
+            },
             state: PhantomData,
-        }
+        })
     }
 
     /// Writes a *transcript* of all further calls to `out`, with one line of JSON for each call.
     ///
-    /// A line has the fields of `mosaik group log --json`, and the call's `result` and `events`. A digest
+    /// A line has the fields of `mosaik group log --json` apart from `charter`, and the call's `result` and `events`. A digest
     /// can only say that something differs. To see what differs, compare the transcripts of two builds with `diff`.
     ///
     /// # Errors
@@ -138,43 +143,39 @@ impl<M> Replay<M> {
 
     /// Runs up to the entry at `index`, and stops just before it. `mosaik group log` prints the index of each call.
     ///
+    /// A group that is restored during a recording counts its entries from 0 again. So this method first reads the whole
+    /// file, to check that the index has only one meaning.
+    ///
     /// # Errors
     /// Fails as [`run`](Self::run) does. Gives [`ReplayError::OutOfReach`] if the replay has passed that entry, or if the
-    /// entry lies in a gap or beyond the end.
+    /// entry lies in a gap or beyond the end. Gives [`ReplayError::Ambiguous`], and applies nothing, if several charters
+    /// have that index. Use [`stop_before_in`](Self::stop_before_in) then.
     pub fn stop_before(&mut self, index: u64) -> Result<ReplayReport, ReplayError> {
-        self.rerun.run_until(&|rerun| rerun.next_index() >= index)?;
-        let next = self.rerun.next_index();
-        if next != index {
-            let why = format!("the replay is before entry {next}, and not before entry {index}");
-            return Err(ReplayError::OutOfReach(why));
-        }
-        self.rerun.report()
+        self.stop_before_in("", index)
+    }
+
+    /// Like [`stop_before`](Self::stop_before), for an entry of one charter (cluster) of the group.
+    ///
+    /// `charter` is the charter's hexadecimal id, or the beginning of that id. If a recording has several charters,
+    /// `mosaik group log` prints the id at the end of each line.
+    ///
+    /// # Errors
+    /// Fails as [`stop_before`](Self::stop_before) does. A beginning that several ids share can still be ambiguous.
+    pub fn stop_before_in(
+        &mut self,
+        charter: &str,
+        index: u64,
+    ) -> Result<ReplayReport, ReplayError> {
+        stop_before(&mut self.rerun, &mut self.places, charter, index)
     }
 
     /// Runs up to the first entry whose commands see `time` or a later time, and stops just before it.
     ///
     /// # Errors
     /// Fails as [`run`](Self::run) does. Gives [`ReplayError::OutOfReach`] if the replay has passed that time, or if the
-    /// time lies in a gap or after the last entry.
+    /// time lies in a gap or after the last entry. Gives [`ReplayError::Ambiguous`] if several charters have run at that time.
     pub fn stop_before_time(&mut self, time: SystemTime) -> Result<ReplayReport, ReplayError> {
-        let is_late = |millis| {
-            UNIX_EPOCH
-                .checked_add(Duration::from_millis(millis))
-                .is_none_or(|seen| seen >= time)
-        };
-        let is_reached =
-            |rerun: &Rerun| is_late(rerun.now()) || rerun.next_time().is_some_and(is_late);
-        if !self.rerun.run_until(&is_reached)? {
-            return Err(ReplayError::OutOfReach("it ends before that time".into()));
-        }
-        if is_late(self.rerun.now()) {
-            let why = format!(
-                "the state before entry {} is later already",
-                self.rerun.next_index()
-            );
-            return Err(ReplayError::OutOfReach(why));
-        }
-        self.rerun.report()
+        stop_before_time(&mut self.rerun, &mut self.places, time)
     }
 
     /// Returns the present state as an export, with which `mosaik group import --replace` takes the group back to this moment.
@@ -206,4 +207,83 @@ fn open(of: &'static StateType, path: &Path) -> Result<Rerun, ReplayError> {
             }
             other => other,
         })
+}
+
+fn stop_before(
+    rerun: &mut Rerun,
+    places: &mut Places,
+    prefix: &str,
+    index: u64,
+) -> Result<ReplayReport, ReplayError> {
+    rerun.check()?;
+    let spans = places.spans()?;
+    let Some(charter) = spans.charter_of_indexes(prefix, &(index..=index))? else {
+        return Err(ReplayError::OutOfReach(spans.to_string()));
+    };
+    rerun.run_until(&|rerun| rerun.charter() == charter && rerun.next_index() >= index)?;
+    let reached = rerun.charter();
+    let next = rerun.next_index();
+    if reached != charter || next != index {
+        return Err(ReplayError::OutOfReach(format!(
+            "the replay is before entry {next} of charter {reached}, and not before entry {index} of charter {charter}"
+        )));
+    }
+    rerun.report()
+}
+
+fn stop_before_time(
+    rerun: &mut Rerun,
+    places: &mut Places,
+    time: SystemTime,
+) -> Result<ReplayReport, ReplayError> {
+    rerun.check()?;
+    let is_late = |millis: u64| {
+        UNIX_EPOCH
+            .checked_add(Duration::from_millis(millis))
+            .is_none_or(|seen| seen >= time)
+    };
+    let charter = places.spans()?.charter_of_time(&is_late)?;
+    let is_reached = |rerun: &Rerun| {
+        charter.is_none_or(|charter| charter == rerun.charter())
+            && (is_late(rerun.now()) || rerun.next_time().is_some_and(is_late))
+    };
+    if !rerun.run_until(&is_reached)? {
+        return Err(ReplayError::OutOfReach("it ends before that time".into()));
+    }
+    if is_late(rerun.now()) {
+        let next = rerun.next_index();
+        let why = format!("the state before entry {next} is later already");
+        return Err(ReplayError::OutOfReach(why));
+    }
+    let report = rerun.report()?;
+    // A new charter has no time before its first entry. Its empty state is not what the group held until then.
+    if rerun.now() == 0 && !report.gaps.is_empty() {
+        let charter = rerun.charter();
+        let why = format!("that time lies in the gap before charter {charter}");
+        return Err(ReplayError::OutOfReach(why));
+    }
+    Ok(report)
+}
+
+/// Remembers which charters a recording has, so that a replay with many stops searches its file only once.
+struct Places {
+    path: PathBuf,
+    /// The length of the file at the last search, and the result.
+    known: Option<(u64, Spans)>,
+}
+
+impl Places {
+    /// Searches again if the file has grown, as it does during `mosaik group record --follow`.
+    fn spans(&mut self) -> Result<&Spans, ReplayError> {
+        let len = self.path.metadata()?.len();
+        let spans = match self.known.take() {
+            Some((searched, spans)) if searched == len => spans,
+            _ => Spans::of_file(&self.path)?.ok_or_else(|| {
+                let why = "a pipe cannot be searched for it, so save the recording to a file";
+                ReplayError::OutOfReach(why.into())
+            })?,
+        };
+        let (_, spans) = self.known.insert((len, spans));
+        Ok(spans)
+    }
 }

@@ -477,6 +477,62 @@ fn export_before_mistake_takes_the_group_back() {
 }
 
 #[test]
+fn index_that_repeats_after_restore_needs_its_charter() {
+    simulate(async {
+        let lost = Shop::open().await;
+        for _ in 0..20 {
+            lost.charge("ann", 100).await;
+        }
+        lost.record().await;
+        let export = lost.site.path("till.export");
+        succeed(lost.site.command(&["group", "export", "till", &export])).await;
+        let outage = Duration::from_secs(10);
+        simulation().sleep(outage).await;
+
+        let mut shop = Shop::open().await;
+        shop.file.clone_from(&lost.file);
+        succeed(shop.site.command(&["group", "import", "till", &export])).await;
+        shop.charge("bob", 5000).await;
+        shop.charge("mistake", 100).await;
+        assert!(shop.record().await.contains("another charter"));
+        let (calls, _) = calls_in(&shop.file).await;
+        let mistake = calls.last().unwrap();
+        let at = index(mistake);
+        let [old, new] = [&calls[0], mistake].map(|call| call["charter"].as_str().unwrap());
+
+        let mut replay = shop.replay::<deployed::Till>();
+        assert_matches!(replay.stop_before(at), Err(ReplayError::Ambiguous(_)));
+        replay.stop_before_in(old, index(&calls[10])).unwrap();
+        assert_eq!(replay.read(|till| till.fees), Ok(20));
+        replay.stop_before_in(&new[..16], at).unwrap();
+        assert_eq!(replay.read(|till| till.fees), Ok(140));
+        assert_matches!(
+            replay.stop_before_in(old, at),
+            Err(ReplayError::OutOfReach(_))
+        );
+
+        // Between the clusters, the group did not have the empty state with which the second one begins.
+        let last_sale = Duration::from_millis(calls[19]["time_ms"].as_u64().unwrap());
+        let mut replay = shop.replay::<deployed::Till>();
+        assert_matches!(
+            replay.stop_before_time(UNIX_EPOCH + last_sale + outage),
+            Err(ReplayError::OutOfReach(_))
+        );
+
+        let from = at.to_string();
+        let log = |args: &[&str]| {
+            let range = ["group", "log", "--file", &shop.file, "--from", &from];
+            Mosaik::start(&[&range, args].concat())
+        };
+        check_failure(log(&[]), "need `--charter`").await;
+        check_failure(log(&["--charter", "00000000"]), "no charter has").await;
+        let (lines, _) = succeed(log(&["--charter", new])).await;
+        let place = format!("  in charter {}", &new[..16]);
+        assert_matches!(&lines[..], [line] if line.contains("mistake") && line.ends_with(&place));
+    });
+}
+
+#[test]
 fn continued_file_replaces_torn_end_and_marks_gap() {
     simulate(async {
         let shop = Shop::open().await;

@@ -28,6 +28,7 @@ use crate::{
     },
     proto::{
         blob::Blob,
+        founding::charter::CharterId,
         group_time::MAX_TIME,
         seal::Failure,
         session::{Request, Sessions, Verdict},
@@ -47,6 +48,8 @@ const UNSETTLED: &[u8] = &[];
 #[derive(Clone, Debug)]
 pub struct Call {
     pub index: u64,
+    /// The charter to which the index belongs. A transcript leaves it out.
+    pub charter: Option<CharterId>,
     /// The time that the command has seen, in milliseconds since 1970.
     pub time: u64,
     /// The position of the call's item in the entry.
@@ -79,6 +82,10 @@ impl Call {
             ("method", json!(self.method).into()),
             ("arguments", self.arguments.clone()),
         ];
+        if let Some(charter) = self.charter {
+            let id = HEXLOWER.encode(charter.as_bytes());
+            members.push(("charter", json!(id).into()));
+        }
         if self.further_calls > 0 {
             members.push(("further_calls", json!(self.further_calls).into()));
         }
@@ -168,6 +175,7 @@ impl Calls {
             let panic = failures.iter().find(|failure| failure.item == place);
             let mut call = Call {
                 index,
+                charter: None,
                 time: self.now,
                 item: place,
                 command: None,

@@ -51,6 +51,12 @@ pub enum ReplayError {
     /// The replay cannot stop at the given index or time, because the recording doesn't hold that moment.
     #[error("the recording does not hold that moment: {0}")]
     OutOfReach(String),
+    /// The group was restored or recovered during the recording, and several of its charters (clusters) have the given
+    /// index or time. The text lists them. Name the one that you mean with `Replay::stop_before_in`.
+    #[error(
+        "several charters of the recording have that place, so name the charter and the index: {0}"
+    )]
+    Ambiguous(String),
     /// The state could not be converted or encoded.
     #[error("the state is not available: {0}")]
     State(String),

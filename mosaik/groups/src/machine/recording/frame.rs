@@ -7,7 +7,7 @@
 use std::{fmt, sync::Arc};
 
 use bytes::Bytes;
-use mosaik_base::wire::Window;
+use mosaik_base::wire::{self, Window};
 use serde::{Deserialize, Serialize};
 
 use super::error::ReplayError;
@@ -19,7 +19,7 @@ use crate::{
         seal::{Failure, Point},
     },
     schema::GroupSchema,
-    storage::Record,
+    storage::{Kind, Record},
 };
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,6 +72,13 @@ pub struct Logged {
 }
 
 impl Logged {
+    /// The leader's time in this entry, in milliseconds since 1970. Raft's own entries have none.
+    pub(super) fn time(&self) -> Option<u64> {
+        // The time is the first field of an entry.
+        let (time, _) = wire::decode_first(&self.record.payload).ok()?;
+        matches!(self.record.kind, Kind::Commands { .. }).then_some(time)
+    }
+
     /// The calls and timers of this entry that have failed.
     pub fn failures(&self) -> Vec<Failure> {
         match Entry::decode_sealed(&self.record.payload) {
@@ -106,6 +113,8 @@ pub struct Gap {
     pub resumes_at: u64,
     /// Whether the group has another charter (cluster id) after the gap, so that the indexes may repeat.
     pub is_new_charter: bool,
+    /// The id of the charter after the gap.
+    pub charter: [u8; 16],
 }
 
 impl fmt::Display for Gap {
@@ -116,7 +125,8 @@ impl fmt::Display for Gap {
             self.begins_at, self.resumes_at
         )?;
         if self.is_new_charter {
-            f.write_str(" of another charter")?;
+            let charter = CharterId::from_bytes(self.charter);
+            write!(f, " of another charter, {charter}")?;
         }
         Ok(())
     }
@@ -262,6 +272,7 @@ impl Assembler {
             begins_at: before.next(),
             resumes_at: position.next(),
             is_new_charter: before.charter != position.charter,
+            charter: *position.charter.as_bytes(),
         });
         self.types = Some(incoming.start.types.clone());
         self.digests = None;

@@ -6,7 +6,7 @@
 //!
 //! A recording has two uses. [`Calls`] decodes its commands by their schemas, and needs no code of
 //! the user. [`Rerun`] applies its entries to the user's state, and compares the results with the
-//! member's digests.
+//! member's digests. Both ask [`Spans`] to which charter an index belongs.
 
 mod calls;
 mod coverage;
@@ -17,6 +17,7 @@ mod frame;
 #[path = "../../../harnesses/recording.rs"]
 mod fuzz;
 mod rerun;
+mod spans;
 mod transcript;
 
 pub use calls::{Call, Calls};
@@ -24,6 +25,7 @@ pub use coverage::{Compared, ReplayReport, Unchecked};
 pub use error::ReplayError;
 pub use file::{Reader, Writer};
 pub use frame::Gap;
-pub use frame::{Assembler, Part};
+pub use frame::{Assembler, Beginning, Part};
 pub use frame::{Frame, Logged, Position, Start, Types};
 pub use rerun::Rerun;
+pub use spans::{Spans, is_named};

@@ -13,7 +13,6 @@ use mosaik_base::{
     error_text::{ErrorText, error_text},
     id::GroupId,
     rt::lock,
-    wire,
 };
 
 use super::{
@@ -31,6 +30,7 @@ use crate::{
     },
     proto::{
         fencing,
+        founding::charter::CharterId,
         seal::{Failure, Outcome, Point, Typed},
     },
     snapshot::export_file::{Export, ExportHeader},
@@ -84,6 +84,11 @@ impl Rerun {
         Ok(())
     }
 
+    /// The charter of the present state.
+    pub fn charter(&self) -> CharterId {
+        self.run.start.charter
+    }
+
     /// The index of the entry that follows the present state.
     pub fn next_index(&self) -> u64 {
         self.run.replica.applier.next()
@@ -96,10 +101,7 @@ impl Rerun {
 
     /// The time of the next entry, if that entry has one and no gap precedes it.
     pub fn next_time(&self) -> Option<u64> {
-        let record = &self.entries.front()?.record;
-        // The time is the first field of an entry.
-        let (time, _) = wire::decode_first(&record.payload).ok()?;
-        matches!(record.kind, Kind::Commands { .. }).then_some(time)
+        self.entries.front()?.time()
     }
 
     /// Applies entries and crosses gaps until `is_reached` holds. Returns `false` if the recording ends first.
@@ -175,7 +177,8 @@ impl Rerun {
         })
     }
 
-    fn check(&self) -> Result<(), ReplayError> {
+    /// Returns the error that has ended the replay.
+    pub fn check(&self) -> Result<(), ReplayError> {
         self.failure.clone().map_or(Ok(()), Err)
     }
 

@@ -1,0 +1,152 @@
+//! Finds the charter to which an index or a time in a recording belongs.
+//!
+//! A recording continues when its group is restored or recovered. The group then has another charter, whose log
+//! may reuse the indexes of the earlier one. So an index alone is no place, and only a pass over the whole file
+//! shows whether it has one meaning.
+
+use std::{fmt, fs::File, ops::RangeInclusive, path::Path};
+
+use data_encoding::HEXLOWER;
+
+use super::{
+    error::ReplayError,
+    file::Reader,
+    frame::{Assembler, Logged, Part},
+};
+use crate::proto::founding::charter::CharterId;
+
+/// The part of each charter's log that a recording covers, in the order of the file.
+#[derive(Debug, Default)]
+pub struct Spans(Vec<Span>);
+
+#[derive(Debug)]
+struct Span {
+    charter: CharterId,
+    /// The index of the first entry.
+    first: u64,
+    /// The index after the last entry. A replay can stop there too.
+    end: u64,
+    /// The earliest and the latest time of an entry, in milliseconds since 1970.
+    times: Option<(u64, u64)>,
+}
+
+impl Spans {
+    /// Reads a whole recording. Returns `None` for a pipe, which cannot be read twice.
+    pub fn of_file(path: &Path) -> Result<Option<Self>, ReplayError> {
+        if !path.metadata()?.is_file() {
+            return Ok(None);
+        }
+        let mut reader = Reader::new(Box::new(File::open(path)?), Assembler::default())?;
+        let mut spans = Self::default();
+        let mut current = 0;
+        loop {
+            match reader.next_part() {
+                Ok(Some(Part::Beginning(beginning))) => {
+                    current = spans.begin(beginning.start.charter, beginning.next());
+                }
+                // The assembler lets no entry precede the first snapshot.
+                Ok(Some(Part::Entries(entries))) => spans.0[current].extend(&entries),
+                Ok(Some(Part::Types(_) | Part::Digests(_))) => {}
+                // Nobody can read past damage, and whoever gets that far reports it. The entries before it stay usable.
+                Ok(None) | Err(ReplayError::Damaged(_)) => return Ok(Some(spans)),
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    pub fn has_several_charters(&self) -> bool {
+        self.0.len() > 1
+    }
+
+    /// The charter that has any of these indexes, among those whose hexadecimal id begins with `prefix`.
+    ///
+    /// # Errors
+    /// Fails if several charters fit.
+    pub fn charter_of_indexes(
+        &self,
+        prefix: &str,
+        indexes: &RangeInclusive<u64>,
+    ) -> Result<Option<CharterId>, ReplayError> {
+        self.only(&|span| {
+            let overlaps = span.first <= *indexes.end() && *indexes.start() <= span.end;
+            overlaps && is_named(span.charter, prefix)
+        })
+    }
+
+    /// The charter that has entries on both sides of a moment. `is_late` says whether a time has reached that moment.
+    ///
+    /// # Errors
+    /// Fails if several charters fit, because a clock was wrong or both ran at once.
+    pub fn charter_of_time(
+        &self,
+        is_late: &dyn Fn(u64) -> bool,
+    ) -> Result<Option<CharterId>, ReplayError> {
+        self.only(&|span| {
+            span.times
+                .is_some_and(|(earliest, latest)| !is_late(earliest) && is_late(latest))
+        })
+    }
+
+    fn only(&self, fits: &dyn Fn(&Span) -> bool) -> Result<Option<CharterId>, ReplayError> {
+        let mut fitting = self.0.iter().filter(|span| fits(span));
+        match (fitting.next(), fitting.next()) {
+            (Some(_), Some(_)) => Err(ReplayError::Ambiguous(self.to_string())),
+            (only, _) => Ok(only.map(|span| span.charter)),
+        }
+    }
+
+    /// Notes a snapshot that precedes the entry `next`, and returns the position of its charter.
+    fn begin(&mut self, charter: CharterId, next: u64) -> usize {
+        // Within one charter, an index means the same entry on both sides of a gap.
+        if let Some(known) = self.0.iter().position(|span| span.charter == charter) {
+            let span = &mut self.0[known];
+            span.first = span.first.min(next);
+            span.end = span.end.max(next);
+            return known;
+        }
+        self.0.push(Span {
+            charter,
+            first: next,
+            end: next,
+            times: None,
+        });
+        self.0.len() - 1
+    }
+}
+
+impl Span {
+    fn extend(&mut self, entries: &[Logged]) {
+        for logged in entries {
+            self.end = self.end.max(logged.record.id.index + 1);
+            if let Some(time) = logged.time() {
+                let (earliest, latest) = self.times.unwrap_or((time, time));
+                self.times = Some((earliest.min(time), latest.max(time)));
+            }
+        }
+    }
+}
+
+impl fmt::Display for Spans {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (position, span) in self.0.iter().enumerate() {
+            let lead_in = if position == 0 { "it has" } else { ", then" };
+            let Span {
+                charter,
+                first,
+                end,
+                ..
+            } = span;
+            write!(
+                f,
+                "{lead_in} charter {charter} from entry {first} to before entry {end}"
+            )?;
+        }
+        Ok(())
+    }
+}
+
+/// Whether the hexadecimal id of a charter begins with `prefix`.
+pub fn is_named(charter: CharterId, prefix: &str) -> bool {
+    let id = HEXLOWER.encode(charter.as_bytes());
+    id.starts_with(&prefix.to_ascii_lowercase())
+}
