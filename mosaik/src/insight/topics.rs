@@ -197,6 +197,21 @@ fn of_topic(subject: &Subject, topic: &TopicStatus, entries: &[Entry], found: &m
             &format!("send less, or check the members and limits with {show}"),
         ));
     }
+    if topic.is_full_of_delayed {
+        let cause = format!(
+            "it refuses delayed messages, because {} of them with {} bytes wait already",
+            topic.delayed, topic.delayed_bytes
+        );
+        let delayed = suggest("topic delayed {}", &[subject.topic()]);
+        let remedy = &format!(
+            "raise `max_delayed` or `max_delayed_bytes` in the producers, or cancel some of the messages that {delayed} lists"
+        );
+        found.push(
+            subject
+                .fault(Code::TopicFull, cause, remedy)
+                .raising(Alert::TopicFull),
+        );
+    }
     if topic.overdue > 0 {
         let cause = format!(
             "{} delayed message(s) are due, but wait until the topic takes messages again",

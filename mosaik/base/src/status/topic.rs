@@ -40,6 +40,8 @@ pub struct TopicStatus {
     pub delayed: u64,
     /// The size of those messages, in bytes.
     pub delayed_bytes: u64,
+    /// Whether the topic has refused the latest delayed message at `max_delayed` or `max_delayed_bytes`, and none has left since.
+    pub is_full_of_delayed: bool,
     /// The number of delayed messages that have been due for over 5 seconds, but could not be appended.
     pub overdue: u64,
     /// The number of named consumers.
@@ -164,6 +166,9 @@ impl TopicStatus {
         }
         if self.delayed > 0 {
             writeln!(f, "  {} delayed message(s) wait", self.delayed)?;
+        }
+        if self.is_full_of_delayed {
+            writeln!(f, "  takes no delayed messages: too many wait")?;
         }
         let full = self.is_full.then_some("the topic is full");
         for why in [full, self.stall.as_deref(), self.throttle.as_deref()]

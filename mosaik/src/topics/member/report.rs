@@ -83,6 +83,7 @@ fn describe(log: &Log, replica: &TopicReplica, now: Times) -> TopicStatus {
         },
         delayed: delayed.size().count,
         delayed_bytes: delayed.size().bytes,
+        is_full_of_delayed: delayed.is_full(),
         overdue: delayed.due_by(now.earlier_by(OVERDUE)).count() as u64,
         consumers: log.consumers.len() as u64,
         readers: readers(log, replica),

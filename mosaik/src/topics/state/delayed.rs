@@ -94,12 +94,15 @@ pub(crate) struct Delayed {
     /// The wrapping sum of the digests of all messages and of the relative slots.
     sum: u64,
     next_number: u64,
+    /// Whether a producer's limit has kept a message out, and no message has come or gone since.
+    is_full: bool,
 }
 
 /// The fields of [`Delayed`] that format level 6 adds. The annex stores them apart from the messages.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct DelayedAt6 {
     relative: Vec<Slot>,
+    is_full: bool,
 }
 
 /// One moment on both clocks, in milliseconds since 1970.
@@ -163,6 +166,16 @@ impl Delayed {
         }
     }
 
+    pub(crate) fn is_full(&self) -> bool {
+        self.is_full
+    }
+
+    /// Records that a message did not fit. Only producers know their limits, so health has no other way to learn of this.
+    pub(super) fn note_rejection(&mut self) {
+        // A message that exceeds the limit all alone says nothing about the topic, and no removal would end the report.
+        self.is_full = !self.messages.is_empty();
+    }
+
     pub(crate) fn next_due(&self) -> Option<NextDue> {
         let (first, _) = self.messages.get_min()?;
         Some(NextDue {
@@ -198,10 +211,12 @@ impl Delayed {
     pub(super) fn fields_at_6(&self) -> DelayedAt6 {
         DelayedAt6 {
             relative: self.relative.iter().copied().collect(),
+            is_full: self.is_full,
         }
     }
 
     pub(super) fn load_fields_at_6(&mut self, fields: DelayedAt6) {
+        self.is_full = fields.is_full;
         for slot in fields.relative {
             self.make_relative(slot);
         }
@@ -215,7 +230,7 @@ impl Delayed {
 
     /// Equal for two replicas that hold the same messages in the same order.
     pub(super) fn digest(&self) -> u64 {
-        wire::mix(self.sum, self.next_number)
+        wire::mix(self.sum, self.next_number) ^ u64::from(self.is_full)
     }
 
     /// Adds the message of a producer.
@@ -225,6 +240,7 @@ impl Delayed {
             // The group's time is rounded down, and no message may come early.
             DueTime::After(delay) => delay.saturating_add(ctx.now_millis() + 1),
         };
+        self.is_full = false;
         let slot = self.insert(due, message);
         if matches!(time, DueTime::After(_)) && has_two_clocks(ctx) {
             self.make_relative(slot);
@@ -255,6 +271,7 @@ impl Delayed {
     fn remove(&mut self, id: DelayedId) -> Option<Waiting> {
         let slot = self.slots.remove(&id)?;
         let message = self.messages.remove(&slot)?;
+        self.is_full = false;
         self.bytes -= message.payload.len() as u64;
         self.sum = self.sum.wrapping_sub(digest_of(slot, &message));
         if self.relative.remove(&slot).is_some() {

@@ -220,6 +220,7 @@ impl NewDelayed {
             });
         }
         if !limit.admits(log.annex.delayed.size(), self.payload.len()) {
+            log.annex.delayed.note_rejection();
             return None;
         }
         if let Some(request) = self.request {

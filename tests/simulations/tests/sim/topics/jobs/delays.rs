@@ -188,6 +188,30 @@ fn limits_reject_further_delayed_messages() {
 }
 
 #[test]
+fn health_reports_the_limit_until_a_message_leaves_or_fits() {
+    with_store(1, PLAIN, async |topic| {
+        let limited = Item::topic_builder(&topic.desk).max_delayed(2).producer();
+        let reject = async || {
+            let sent = limited.send_after(DAY, item(3)).await;
+            assert_matches!(sent, Err(AppendError::Full(_)));
+            topic.until_fault("refuses delayed messages").await;
+            assert!(topic.problem(Code::TopicFull).await.is_some());
+        };
+        let first = limited.send_after(DAY, item(1)).await.unwrap();
+        limited.send_after(DAY, item(2)).await.unwrap();
+        reject().await;
+        assert_eq!(topic.orders().cancel_delayed(TOPIC, first).await, Ok(true));
+        topic.until_healthy().await;
+
+        limited.send_after(DAY, item(1)).await.unwrap();
+        reject().await;
+        // This producer has the default limit.
+        topic.producer.send_after(DAY, item(3)).await.unwrap();
+        topic.until_healthy().await;
+    });
+}
+
+#[test]
 fn waiting_message_keeps_its_type_registered() {
     with_store(1, PLAIN, async |topic| {
         let id = topic.producer.send_after(DAY, item(1)).await.unwrap();
