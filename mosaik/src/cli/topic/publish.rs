@@ -3,14 +3,18 @@
 use std::{collections::VecDeque, time::Duration};
 
 use anyhow::{Context as _, anyhow, ensure};
-use mosaik_base::{id::TOPIC_PREFIX, rt, status::text::escaped};
+use mosaik_base::{
+    id::TOPIC_PREFIX,
+    rt,
+    status::{Outcome, text::escaped},
+};
 
 use super::reach::{HEADING, TopicAccess};
 use crate::{
     cli::{encoding::Encoding, input::Lines, waiting},
     dynamic::{Batch, DurablePublisher, Input},
     network::Network,
-    topics::{AppendError, operator::Queued},
+    topics::operator::Queued,
 };
 
 /// No input is read while this number of batches awaits acknowledgement.
@@ -155,16 +159,21 @@ impl Window {
             self.stored = last;
             return self.batches.pop_front().map(|_| Ok(()));
         };
+        // Several batches can be in flight, and an outage leaves all of them in doubt. They fail together, so this does not wait.
         let stored = self.stored;
+        let mut perhaps = stored;
+        for (queued, last) in self.batches.clone() {
+            let outcome = queued.stored().await.map_err(|error| error.outcome());
+            if outcome != Err(Outcome::DidNotRun) {
+                perhaps = last;
+            }
+        }
         let why = escaped(&error.to_string());
-        Some(Err(match error {
-            AppendError::InDoubt(_)
-            | AppendError::Closed {
-                may_be_applied: true,
-            } => anyhow!(
-                "the first {stored} line(s) are stored, and perhaps the first {last}: {why}"
+        Some(Err(match perhaps > stored {
+            true => anyhow!(
+                "the first {stored} line(s) are stored, and perhaps the first {perhaps}: {why}"
             ),
-            _ => anyhow!("only the first {stored} line(s) are stored: {why}"),
+            false => anyhow!("only the first {stored} line(s) are stored: {why}"),
         }))
     }
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::{
     remedies::{advised, until_green},
     site::{Site, machine},
-    terminal::{Mosaik, World, run, simulate},
+    terminal::{Mosaik, World, run, simulate, simulation},
     value,
 };
 
@@ -189,6 +189,41 @@ fn jobs_and_delayed_datums_can_be_steered() {
             site.ok("sub trades --after 4 --count 1").await[0]["cents"],
             "6"
         );
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn pub_after_an_outage_counts_all_lines_in_flight() {
+    /// No batch holds more of these lines.
+    const BATCH: u64 = 16;
+    simulate(async {
+        let site = Trades::new(1).await;
+        let line = json!({ "account": "a".repeat(4096), "cents": "1" }).to_string() + "\n";
+        let mut consumer = Trade::topic_builder(&site.nodes[0]).key(KEY).consumer();
+        let mut before = 0;
+        let mut most_in_doubt = 0;
+        for cut_at in [70, 90, 110] {
+            let mut publish = site.start("pub trades --timeout 2s");
+            publish.feed(line.repeat(240));
+            while within(consumer.recv()).await.unwrap().1.offset() < before + cut_at {}
+            // The batches in flight still arrive, but their acknowledgements do not.
+            simulation().cut_one_way(&machine(), &publish.host);
+            let error = publish.err.expect("line(s) are stored").await;
+            assert_eq!(publish.code().await, 1);
+
+            let number = |text: &str| text.split([' ', ':']).next()?.parse::<u64>().ok();
+            let counts = Vec::from_iter(error.split("the first ").filter_map(number));
+            let certain = counts[0];
+            let perhaps = counts[counts.len() - 1];
+            let mut groups = site.nodes[0].status().groups.into_iter();
+            let last = groups.find_map(|group| group.topic).unwrap().last;
+            let stored = last - before;
+            assert!((certain..=perhaps).contains(&stored), "{stored}: {error}");
+            most_in_doubt = most_in_doubt.max(stored - certain);
+            before = last;
+        }
+        assert!(most_in_doubt > BATCH, "only one batch was in flight");
     });
 }
 
