@@ -85,6 +85,8 @@ struct Folder<'a> {
     producers: VecMap<&'a str, Vec<&'a Producer>>,
     /// The topics, services and groups that a node provides.
     provided: VecSet<(Kind, String)>,
+    /// Those of `provided` that have a provider which answers.
+    answering: VecSet<(Kind, String)>,
     /// The index of the box of each topic, service and group.
     hubs: VecMap<(Kind, String), usize>,
     flow: Flow,
@@ -107,6 +109,7 @@ impl Flow {
             problems: &problems,
             producers: VecMap::new(),
             provided: VecSet::new(),
+            answering: VecSet::new(),
             hubs: VecMap::new(),
             flow: Self::default(),
         };
@@ -119,7 +122,11 @@ impl Flow {
             let readings = tracker.readings(node);
             let handles: Vec<_> = readings.keys().cloned().collect();
             let provided = handles.iter().filter(|(verb, _)| verb.provides());
-            (folder.provided).extend(provided.map(|(verb, name)| (verb.kind(), name.clone())));
+            let provided = provided.map(|(verb, name)| (verb.kind(), name.clone()));
+            if node.is_alive() {
+                folder.answering.extend(provided.clone());
+            }
+            folder.provided.extend(provided);
             let program = tracker.known(node.peer).map(|known| &known.program);
             let replicas = programs.entry((handles, program)).or_default();
             replicas.push((node, readings));
@@ -147,6 +154,7 @@ impl Folder<'_> {
                 state: node_state(node, self.problems),
             })
             .collect();
+        let is_silent = replicas.iter().all(|(node, _)| !node.is_alive());
         let mut edges = Vec::new();
         for handle in handles {
             let mut edge = Edge::new(handle);
@@ -156,6 +164,10 @@ impl Folder<'_> {
                 edge.state = edge.state.max(state);
             }
             edge.label = edge.label();
+            if is_silent {
+                edge.state = State::Fault;
+                edge.label = vec!["silent".into()];
+            }
             edges.push((self.hub(&edge), edge));
         }
         let index = self.flow.boxes.len();
@@ -304,6 +316,17 @@ impl Folder<'_> {
     fn describe_hubs(&mut self) {
         let groups = self.survey.lines();
         for (key @ (kind, name), &index) in &self.hubs {
+            // No provider is left to report a problem.
+            if self.provided.contains(key) && !self.answering.contains(key) {
+                let block = &mut self.flow.boxes[index];
+                block.state = State::Fault;
+                block.detail = match kind {
+                    Kind::Topic => "producers silent".into(),
+                    Kind::Service => "servers silent".into(),
+                    _ => "members silent".into(),
+                };
+                continue;
+            }
             let group = match kind {
                 Kind::Group => groups.get(name.as_str()),
                 _ => None,

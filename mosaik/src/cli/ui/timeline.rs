@@ -33,11 +33,12 @@ pub(super) struct Event {
 type Changes = Vec<(State, String)>;
 
 impl Timeline {
-    pub(super) fn update(&mut self, survey: Survey, tracker: &Tracker, at: u64) {
+    /// `left` has the nodes that have said goodbye.
+    pub(super) fn update(&mut self, survey: Survey, tracker: &Tracker, left: &[PeerId], at: u64) {
         let mut changes = Changes::new();
         match &self.before {
             Some(before) => {
-                compare_nodes(before, &survey, &mut changes);
+                compare_nodes(before, &survey, left, &mut changes);
                 let earlier = before.lines();
                 for (name, group) in &survey.lines() {
                     compare_group(earlier.get(name), group, tracker, &mut changes);
@@ -53,7 +54,7 @@ impl Timeline {
     }
 }
 
-fn compare_nodes(before: &Survey, now: &Survey, changes: &mut Changes) {
+fn compare_nodes(before: &Survey, now: &Survey, left: &[PeerId], changes: &mut Changes) {
     let mut earlier: VecMap<PeerId, &Node> =
         before.nodes.iter().map(|node| (node.peer, node)).collect();
     let uptime = |node: &Node| node.status.as_ref().map(|status| status.uptime_ms);
@@ -69,10 +70,14 @@ fn compare_nodes(before: &Survey, now: &Survey, changes: &mut Changes) {
         };
         changes.push((state, format!("`{}` {what}", node.name)));
     }
-    changes.extend(earlier.values().map(|node| match node.is_alive() {
-        true => (State::Ok, format!("`{}` left", node.name)),
-        false => (State::Fault, format!("`{}` is gone", node.name)),
-    }));
+    changes.extend(
+        earlier
+            .values()
+            .map(|node| match left.contains(&node.peer) {
+                true => (State::Ok, format!("`{}` left", node.name)),
+                false => (State::Fault, format!("`{}` is gone", node.name)),
+            }),
+    );
 }
 
 fn compare_group(before: Option<&Group>, now: &Group, tracker: &Tracker, changes: &mut Changes) {

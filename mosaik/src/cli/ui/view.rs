@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::{
     flow::{Flow, node_state},
     layout::Layout,
+    roster::Roster,
     timeline::Timeline,
     tracker::Tracker,
 };
@@ -22,8 +23,6 @@ use crate::{
 
 /// The most rows in a table.
 const MAX_ROWS: usize = 200;
-/// Dead nodes leave the catalog one by one. An outage lists the nodes of its last minute, in milliseconds.
-const LAST_SEEN_MS: u64 = 60_000;
 
 /// Turns consecutive surveys into documents.
 #[derive(Debug, Default)]
@@ -31,38 +30,50 @@ pub(super) struct Viewer {
     tracker: Tracker,
     layout: Layout,
     timeline: Timeline,
-    /// The latest nodes, each with its name and the time of its last survey.
-    seen: VecMap<PeerId, (String, u64)>,
+    roster: Roster,
+    /// The time of the last survey that had a node.
+    last_seen: Option<u64>,
 }
 
 type Groups = VecMap<String, Group>;
 
 impl Viewer {
-    /// `at` is the time of the survey, in milliseconds since 1970.
-    pub(super) fn render(&mut self, mut survey: Survey, at: u64) -> serde_json::Result<Vec<u8>> {
-        self.tracker.update(&mut survey);
-        self.timeline.update(survey.clone(), &self.tracker, at);
-        if !survey.nodes.is_empty() {
-            self.seen
-                .retain(|_, (_, seen_at)| at.saturating_sub(*seen_at) < LAST_SEEN_MS);
-            self.seen.extend(
-                survey
-                    .nodes
-                    .iter()
-                    .map(|node| (node.peer, (node.name.clone(), at))),
-            );
+    /// `goodbyes` has the peers that have announced their departure since the last survey. `at` is the time of this
+    /// survey, in milliseconds since 1970.
+    pub(super) fn render(
+        &mut self,
+        mut survey: Survey,
+        goodbyes: &[PeerId],
+        at: u64,
+    ) -> serde_json::Result<Vec<u8>> {
+        let left = self.roster.update(&survey, goodbyes, at);
+        let surveyed = survey.nodes.len();
+        if surveyed > 0 {
+            self.last_seen = Some(at);
         }
 
-        let problems = survey.problems_with(&|id| self.tracker.label_of(id));
-        let topics = stored::topics(&survey, &problems);
-        let flow = Flow::new(&survey, &self.tracker, &problems);
-        let groups = survey.lines();
-        let live = (survey.nodes.iter()).map(|node| live_row(node, &survey, &groups, &problems));
-        let rows: Vec<_> = live.chain(self.gone_rows(&survey, &groups)).collect();
-        let problems: Vec<_> = problems
+        // In the problems and the flow, a vanished node counts as a silent one.
+        survey.nodes.extend(self.roster.vanished().cloned());
+        self.tracker.update(&mut survey);
+        tell_names_apart(&mut survey.nodes, surveyed);
+        let findings = survey.problems_with(&|id| self.tracker.label_of(id));
+        let flow = Flow::new(&survey, &self.tracker, &findings);
+        let problems = findings
             .iter()
-            .map(|finding| Self::problem(finding, &survey))
-            .chain(survey.nodes.is_empty().then(|| self.outage()))
+            .map(|finding| self.problem(finding, &survey));
+        let outage = (surveyed == 0).then(|| self.outage());
+        let problems: Vec<_> = outage.into_iter().chain(problems).collect();
+
+        // The rest must agree with `mosaik status`, above all on whether a node may stop.
+        let vanished = survey.nodes.split_off(surveyed);
+        self.timeline
+            .update(survey.clone(), &self.tracker, &left, at);
+        let topics = stored::topics(&survey, &findings);
+        let groups = survey.lines();
+        let live =
+            (survey.nodes.iter()).map(|node| self.live_row(node, &survey, &groups, &findings));
+        let rows: Vec<_> = live
+            .chain(self.gone_rows(&survey, &vanished, &groups))
             .collect();
         let columns = groups.iter().map(|(name, group)| {
             json!({ "name": name, "is_online": group.is_online, "spare": group.spare, "keys": group.keys })
@@ -76,7 +87,7 @@ impl Viewer {
             "flow": flow,
             "groups": columns.collect::<Vec<_>>(),
             "nodes": rows,
-            "last_seen": self.seen.values().map(|(_, seen_at)| *seen_at).max(),
+            "last_seen": self.last_seen,
             "methods": table(&methods::HEADERS, &methods::rows(&survey)),
             "stored": table(&stored::TOPICS, &topics),
             "readers": table(&stored::READERS, &stored::readers(&survey)),
@@ -85,12 +96,21 @@ impl Viewer {
         }))
     }
 
-    fn problem(Finding { problem, nodes }: &Finding, survey: &Survey) -> Value {
+    fn problem(&self, Finding { problem, nodes }: &Finding, survey: &Survey) -> Value {
+        let silent = match problem.code {
+            Code::NodeSilent => nodes.first().copied(),
+            _ => None,
+        };
+        let cause = match silent {
+            Some(peer) if self.roster.has_vanished(peer) => "it has vanished without a goodbye",
+            _ => problem.cause.as_str(),
+        };
         json!({
             "severity": problem.severity,
             "code": problem.code,
             "subject": problem.subject,
-            "cause": problem.cause,
+            "cause": cause,
+            "answered_at": silent.and_then(|peer| self.roster.answered_at(peer)),
             "remedy": problem.remedy,
             "nodes": nodes.iter().map(|peer| survey.name_of(*peer)).collect::<Vec<_>>(),
         })
@@ -98,7 +118,7 @@ impl Viewer {
 
     /// The problem that no node is left to report.
     fn outage(&self) -> Value {
-        let (cause, remedy) = match self.seen.is_empty() {
+        let (cause, remedy) = match self.last_seen.is_none() {
             true => (
                 "no node answers",
                 "start the nodes, or check `--network`, the secret and `--bootstrap`",
@@ -111,8 +131,30 @@ impl Viewer {
         json!({ "severity": Severity::Fault, "code": Code::NodeSilent, "subject": { "kind": "network", "name": "" }, "cause": cause, "remedy": remedy, "nodes": [] })
     }
 
-    /// The rows of voters that are no longer in the catalog, or of the last nodes before an outage.
-    fn gone_rows(&self, survey: &Survey, groups: &Groups) -> Vec<Value> {
+    fn live_row(
+        &self,
+        node: &Node,
+        survey: &Survey,
+        groups: &Groups,
+        problems: &[Finding],
+    ) -> Value {
+        let cells = groups.values().map(|group| {
+            let mut own = node.status.iter().flat_map(|status| status.lines());
+            cell(node.peer, own.find(|own| own.name == group.name), group)
+        });
+        json!({
+            "name": node.name,
+            "peer": node.peer.to_string(),
+            "software": node.software,
+            "state": node_state(node, problems),
+            "answered_at": self.roster.answered_at(node.peer),
+            "cells": cells.collect::<Vec<_>>(),
+            "needed_for": survey.needed_for(node.peer),
+        })
+    }
+
+    /// The rows of the vanished nodes, and of all other voters that are no longer in the catalog.
+    fn gone_rows(&self, survey: &Survey, vanished: &[Node], groups: &Groups) -> Vec<Value> {
         let voters = survey
             .groups()
             .into_values()
@@ -121,15 +163,14 @@ impl Viewer {
         for node in &survey.nodes {
             gone.remove(&node.peer);
         }
-        if survey.nodes.is_empty() {
-            // In a total outage nobody reports any voters, so show the nodes that were seen last.
-            gone.extend(self.seen.keys().copied());
-        }
+        gone.extend(vanished.iter().map(|node| node.peer));
         let row = |peer: PeerId| {
+            let node = vanished.iter().find(|node| node.peer == peer);
             json!({
-                "name": self.seen.get(&peer).map_or_else(|| self.tracker.name_of(peer), |(name, _)| name.clone()),
+                "name": node.map_or_else(|| self.tracker.name_of(peer), |node| node.name.clone()),
                 "peer": peer.to_string(),
                 "state": "gone",
+                "answered_at": self.roster.answered_at(peer),
                 "cells": groups.values().map(|group| cell(peer, None, group)).collect::<Vec<_>>(),
                 "needed_for": [],
             })
@@ -138,19 +179,14 @@ impl Viewer {
     }
 }
 
-fn live_row(node: &Node, survey: &Survey, groups: &Groups, problems: &[Finding]) -> Value {
-    let cells = groups.values().map(|group| {
-        let mut own = node.status.iter().flat_map(|status| status.lines());
-        cell(node.peer, own.find(|own| own.name == group.name), group)
-    });
-    json!({
-        "name": node.name,
-        "peer": node.peer.to_string(),
-        "software": node.software,
-        "state": node_state(node, problems),
-        "cells": cells.collect::<Vec<_>>(),
-        "needed_for": survey.needed_for(node.peer),
-    })
+/// A survey's names are unique only among its own nodes. Adds the id to each later node whose name is taken.
+fn tell_names_apart(nodes: &mut [Node], surveyed: usize) {
+    let mut taken = BTreeSet::new();
+    for (index, node) in nodes.iter_mut().enumerate() {
+        if !taken.insert(node.name.clone()) && index >= surveyed {
+            node.name = format!("{}#{}", node.name, node.peer.short());
+        }
+    }
 }
 
 /// A node's part in a group, from the node's `own` view and from the `best` view of all members.
@@ -207,7 +243,10 @@ fn table(headers: &[&str], rows: &[impl serde::Serialize]) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::insight::{Missing, Offers, Silence, samples};
+    use crate::{
+        cli::ui::roster::KEPT_MS,
+        insight::{Missing, Offers, Silence, samples},
+    };
 
     /// A node that has produced `datums` in `seconds`.
     fn feed(number: u8, seconds: u64, datums: u64) -> Node {
@@ -242,8 +281,17 @@ mod tests {
     }
 
     fn render<const N: usize>(viewer: &mut Viewer, nodes: [Node; N]) -> Value {
-        let nodes = nodes.into();
-        serde_json::from_slice(&viewer.render(Survey { nodes }, 0).unwrap()).unwrap()
+        render_at(viewer, 0, nodes.into(), &[])
+    }
+
+    fn render_at(viewer: &mut Viewer, at: u64, nodes: Vec<Node>, goodbyes: &[PeerId]) -> Value {
+        let document = viewer.render(Survey { nodes }, goodbyes, at).unwrap();
+        serde_json::from_slice(&document).unwrap()
+    }
+
+    /// A node that provides nothing.
+    fn beacon() -> Node {
+        samples::node(9, |_| {})
     }
 
     #[test]
@@ -317,7 +365,83 @@ mod tests {
             assert_eq!(view["problems"][0]["cause"], "all nodes are gone");
             assert_eq!(view["nodes"][1]["name"], "feed-2");
         }
-        assert_eq!(render(viewer, [feed(1, 1, 0)])["problems"], json!([]));
+        let back = render(viewer, [feed(1, 1, 0), feed(2, 1, 0)]);
+        assert_eq!(back["problems"], json!([]));
+    }
+
+    #[test]
+    fn vanished_node_stays_a_fault_for_ten_minutes() {
+        let viewer = &mut Viewer::default();
+        let before = render_at(viewer, 1000, vec![feed(1, 1, 0), beacon()], &[]);
+        for at in [2000, 3000, KEPT_MS] {
+            let view = render_at(viewer, at, vec![beacon()], &[]);
+            let problem = &view["problems"][0];
+            assert_eq!(problem["severity"], "fault");
+            assert_eq!(problem["subject"]["name"], "feed-1");
+            assert_eq!(problem["cause"], "it has vanished without a goodbye");
+            assert_eq!(problem["answered_at"], 1000);
+            assert_eq!(view["nodes"][1]["state"], "gone");
+            assert_eq!(view["nodes"][1]["answered_at"], 1000);
+            assert_eq!(view["events"][0]["text"], "`feed-1` is gone");
+            assert_eq!(view["layout"], before["layout"]);
+            assert_eq!(view["flow"]["edges"][0]["state"], "fault");
+        }
+        let later = render_at(viewer, 1000 + KEPT_MS, vec![beacon()], &[]);
+        assert_eq!(later["problems"], json!([]));
+        assert_eq!(later["nodes"][1], Value::Null);
+    }
+
+    #[test]
+    fn goodbye_during_or_after_last_answer_is_no_problem() {
+        let goodbye = &[samples::peer(1)][..];
+        for (during, after) in [(goodbye, &[][..]), (&[][..], goodbye)] {
+            let viewer = &mut Viewer::default();
+            render_at(viewer, 1000, vec![feed(1, 1, 0), beacon()], during);
+            let view = render_at(viewer, 2000, vec![beacon()], after);
+            assert_eq!(view["problems"], json!([]));
+            assert_eq!(view["nodes"][1], Value::Null);
+            assert_eq!(view["events"][0]["text"], "`feed-1` left");
+        }
+    }
+
+    #[test]
+    fn newcomer_with_same_name_and_offers_replaces_one_vanished_node() {
+        let twin = |number, topic| {
+            samples::node(number, |status| {
+                status.name = "twin".into();
+                status.producers.push(samples::producer(topic, 0, 0));
+            })
+        };
+        let [one, two, three, four] = [1, 2, 3, 4].map(|number| twin(number, "prices"));
+        let viewer = &mut Viewer::default();
+        for (at, nodes, missed) in [
+            (1000, vec![one, two, three.clone()], 0),
+            (2000, vec![three, twin(5, "trades")], 2),
+            (3000, vec![twin(5, "trades"), four.clone()], 2),
+            (4000, vec![twin(5, "trades"), four], 2),
+        ] {
+            let view = render_at(viewer, at, nodes, &[]);
+            assert_eq!(view["problems"].as_array().unwrap().len(), missed, "{at}");
+        }
+    }
+
+    #[test]
+    fn hub_is_a_fault_once_all_providers_are_silent() {
+        let provider = |number| {
+            let mut node = silent(number, Silence::TimedOut);
+            node.offers.services = vec!["quotes".into()];
+            node.offers.groups = vec!["bank".into()];
+            node
+        };
+        let view = render(&mut Viewer::default(), [provider(1), provider(2)]);
+        let boxes = view["flow"]["boxes"].as_array().unwrap();
+        for detail in ["producers silent", "servers silent", "members silent"] {
+            let hub = boxes.iter().find(|block| block["detail"] == detail);
+            assert_eq!(hub.expect(detail)["state"], "fault");
+        }
+        let view = render(&mut Viewer::default(), [provider(1), feed(2, 1, 0)]);
+        assert_eq!(view["flow"]["boxes"][0]["name"], "prices");
+        assert_eq!(view["flow"]["boxes"][0]["state"], "ok");
     }
 
     #[test]

@@ -158,6 +158,9 @@ fn open_page_shows_faults_as_they_happen() {
         feed.produce(topic);
         reader.consume(topic);
     }
+    let meter = Host::start(&world, "meter", Some(&feed));
+    meter.produce("readings");
+    reader.consume("readings");
     feed.runtime.block_on(within(async {
         members[0].1.when().online().voters(3).await
     }));
@@ -186,6 +189,11 @@ fn open_page_shows_faults_as_they_happen() {
     page.expect(".edge.risk", &["archiver", "lag", "holds back"]);
     page.expect(".problem", &["topic prices", "archiver"]);
 
+    archiver
+        .runtime
+        .block_on(within(archiver.network.shutdown()));
+    page.expect("#timeline li", &["archiver left"]);
+
     page.expect("#nodes tr", &["member-", "leader", "yes"]);
     let leader = |members: &[(String, TallyGroup, Host)]| {
         let leads = members.iter().map(|(_, tally, host)| {
@@ -195,6 +203,7 @@ fn open_page_shows_faults_as_they_happen() {
     };
     let (killed, _tally, host) = members.remove(leader(&members));
     drop(host.runtime);
+    drop(meter.runtime);
     page.expect("#timeline li.fault", &[&killed]);
     page.expect(".box.group.risk", &["2/3 voters"]);
     page.expect("#nodes tr", &["leader", "needs this node for its quorum"]);
@@ -219,6 +228,14 @@ fn open_page_shows_faults_as_they_happen() {
     });
     page.expect("#methods tr", &["stuck.call", "desk", "fault", "timed out"]);
     page.expect(".problem.fault", &["service stuck", "at server desk"]);
+
+    page.expect(
+        ".problem.fault",
+        &["node meter", "vanished", "last answer at"],
+    );
+    page.expect("#nodes tr", &["meter", "gone", "last answer at"]);
+    page.expect(".box.topic.fault", &["readings", "producers silent"]);
+    page.expect("#totals", &["7 nodes", "2 down"]);
 
     ui.kill();
     page.expect("#gone:not([hidden])", &["does not answer"]);

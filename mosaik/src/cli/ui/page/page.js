@@ -83,6 +83,8 @@ const counted = (count, word) => `${count} ${noun(count, word)}`;
 const some = (names) => (names.length > 4 ? `${names.slice(0, 3).join(", ")} and ${names.length - 3} more` : names.join(", "));
 const clock = (ms) => new Date(ms).toLocaleTimeString([], { hourCycle: "h23" });
 const isTrouble = (state) => STATES.indexOf(state) >= STATES.indexOf("risk");
+const isDown = (node) => node.state === "silent" || node.state === "gone";
+const lastAnswer = (at) => at && `last answer at ${clock(at)}`;
 
 // The header and the problems
 
@@ -97,19 +99,21 @@ function drawHeader() {
   patch(byId("verdict"), pills);
 
   const total = (count, word) => count > 0 && html("span", {}, html("b", {}, count), ` ${noun(count, word)}`);
+  const down = view.nodes.filter(isDown).length;
   patch(
     byId("totals"),
-    total(view.nodes.filter((node) => node.state !== "gone").length, "node"),
+    total(view.nodes.length, "node"),
+    down > 0 && marked("fault", "fault", `${down} down`),
     ["topic", "service", "group"].map((kind) => total(view.flow.boxes.filter((box) => box.kind === kind).length, kind)),
     view.network && html("span", {}, "network ", html("b", {}, view.network)),
   );
 }
 
 function drawProblems() {
-  const row = ({ severity, subject, cause, remedy, code, nodes }) => {
+  const row = ({ severity, subject, cause, remedy, code, nodes, answered_at }) => {
     const reporters = nodes.filter((name) => name !== subject.name || subject.kind !== "node");
     const seen = reporters.length ? ` · on ${some(reporters)}` : "";
-    const text = [subject.kind, subject.name && " ", html("b", {}, subject.name), ": ", prose(cause), " "];
+    const text = [subject.kind, subject.name && " ", html("b", {}, subject.name), ": ", prose(cause), answered_at && `; ${lastAnswer(answered_at)}`, " "];
     const advice = html("small", {}, "→ ", prose(remedy), seen, ` [${code}]`);
     return html("div", { class: `problem ${severity}` }, marked("", severity, severity), html("p", {}, text, advice));
   };
@@ -305,11 +309,10 @@ function drawNodes() {
 }
 
 function drawNode(node) {
-  const isDown = node.state === "silent" || node.state === "gone";
   const cell = (it) => {
     if (!it) return html("td", { class: "none" }, "–");
     const role =
-      it.trouble || isDown
+      it.trouble || isDown(node)
         ? marked("fault", "fault", it.role)
         : it.role === "leader"
           ? marked("leader", "leader", it.role)
@@ -328,6 +331,7 @@ function drawNode(node) {
       { title: `${node.peer} ${node.software ?? ""}` },
       html("span", {}, node.name),
       isTrouble(node.state) && marked(node.state, node.state, node.state),
+      isDown(node) && node.answered_at && html("small", { class: "below" }, lastAnswer(node.answered_at)),
     ),
     node.cells.map(cell),
     node.state === "gone" ? cell(null) : html("td", {}, answer),
