@@ -4,6 +4,9 @@
 //! So the leader judges every member, and a follower judges the leader and itself. The leader sends its
 //! [`Verdict`] to the other members.
 //!
+//! A transfer that advances is no fault. Over a slow link, the newest entries need seconds to reach anybody, and calls
+//! are still served at the link's pace. So a member that is receiving entries only has to keep up with the committed ones.
+//!
 //! A verdict only decides whether a handle is online. It never fails a call, and never begins a recovery.
 
 use std::{
@@ -123,12 +126,41 @@ pub(crate) struct Facts<'a> {
     pub(crate) last: Option<u64>,
     /// The index of the last entry that this member has applied.
     pub(crate) applied: Option<u64>,
+    /// The index of the last entry that this member knows to be committed.
+    pub(crate) committed: Option<u64>,
     /// On the leader, the index of the last entry that each member has stored.
     pub(crate) stored: &'a VecMap<MemberId, Option<u64>>,
     /// On a leader with other voters, when a majority last confirmed it in time. Raft takes no entry without that.
     pub(crate) confirmed: Option<Duration>,
     /// Returns the time of the last Raft message from a member.
     pub(crate) contact: &'a dyn Fn(&MemberId) -> Option<Duration>,
+    /// On the leader, returns when a member last reported that a slow transfer advances.
+    pub(crate) transfer: &'a dyn Fn(&MemberId) -> Option<Duration>,
+}
+
+impl Facts<'_> {
+    /// Whether a slow transfer to the member advances.
+    fn is_receiving(&self, member: &MemberId) -> bool {
+        let limit = lease(self.timing) * SILENT_AFTER;
+        (self.transfer)(member).is_some_and(|at| self.now < at + limit)
+    }
+
+    /// The entry that the member must reach in time.
+    fn goal_of(&self, member: &MemberId) -> Option<u64> {
+        let waits_for_link = match *member == self.me {
+            // The leader cannot apply an entry that is still on its way to the voters.
+            true => self.stored.iter().any(|(voter, stored)| {
+                *stored >= self.committed
+                    && self.membership.votes(voter)
+                    && self.is_receiving(voter)
+            }),
+            false => self.is_receiving(member),
+        };
+        match waits_for_link && self.me == self.leader {
+            true => self.committed,
+            false => self.last,
+        }
+    }
 }
 
 /// The output of [`Monitor::judge`].
@@ -325,22 +357,24 @@ impl Track {
                 false => facts.stored.get(member).copied().flatten(),
             }
         };
-        if std::mem::replace(&mut self.position, position) != position {
+        let has_advanced = std::mem::replace(&mut self.position, position) != position;
+        if has_advanced || facts.is_receiving(member) {
             self.waits_since = None;
         }
-        // The log may have been truncated.
+        let last = facts.goal_of(member);
+        // The log may have been truncated, or its end may be on a slow link.
         self.goals
-            .retain(|(_, goal)| position < *goal && *goal <= facts.last);
-        if position >= facts.last {
+            .retain(|(_, goal)| position < *goal && *goal <= last);
+        if position >= last {
             self.waits_since = None;
             return;
         }
         self.waits_since.get_or_insert(facts.now);
         let is_full = self.goals.len() >= MAX_GOALS;
         match self.goals.back_mut() {
-            Some((_, goal)) if is_full => *goal = facts.last,
+            Some((_, goal)) if is_full => *goal = last,
             Some((since, _)) if facts.now < *since + lease => {}
-            _ => self.goals.push_back((facts.now, facts.last)),
+            _ => self.goals.push_back((facts.now, last)),
         }
     }
 }
@@ -380,6 +414,7 @@ mod tests {
             membership: &membership,
             last: Some(last),
             applied: Some(members[&n(me)].1),
+            committed: Some(members[&n(me)].1),
             stored: &members
                 .iter()
                 .map(|(member, at)| (*member, Some(at.1)))
@@ -387,6 +422,7 @@ mod tests {
             confirmed: Some(Duration::from_millis(members[&n(1)].0))
                 .filter(|at| me == 1 && !at.is_zero()),
             contact: &|member| Some(Duration::from_millis(members[member].0)),
+            transfer: &|_| None,
         })
     }
 

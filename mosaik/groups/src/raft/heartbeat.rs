@@ -74,6 +74,8 @@ pub(crate) struct Heartbeat {
     has_leader_contact: watch::Sender<bool>,
     /// When each other member last answered.
     pub(super) last_contact: LastContact,
+    /// When each other member last reported that a slow transfer from this leader advances.
+    pub(super) last_transfer: LastContact,
     /// When each other member last sent a command or a query to this leader.
     pub(super) last_call: LastContact,
     /// For each follower, the send time of the latest request that it answered without a higher
@@ -117,6 +119,7 @@ impl Heartbeat {
             led: Mutex::default(),
             has_leader_contact: watch::Sender::new(false),
             last_contact: LastContact::default(),
+            last_transfer: LastContact::default(),
             last_call: LastContact::default(),
             acked_heartbeats: LastContact::default(),
             early_commit: EarlyCommit::default(),
@@ -285,6 +288,7 @@ pub(super) async fn run_heartbeats(
                 let age = membership.map(|among| {
                     heartbeat.acked_heartbeats.forget_others(among);
                     heartbeat.last_contact.forget_others(among);
+                    heartbeat.last_transfer.forget_others(among);
                     heartbeat.last_call.forget_others(among);
                     heartbeat.last_contact.age(among, server.me, began, now)
                 });

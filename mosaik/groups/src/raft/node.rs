@@ -679,6 +679,11 @@ impl Node {
         self.inner.heartbeat.last_contact.get(member)
     }
 
+    /// When a member last reported that a slow transfer from this leader advances.
+    pub(crate) fn last_transfer(&self, member: &MemberId) -> Option<Instant> {
+        self.inner.heartbeat.last_transfer.get(member)
+    }
+
     /// Records that a member has a caller, so that this leader notifies the member of commits without delay.
     pub fn note_call(&self, from: MemberId) {
         // Only a leader prunes the record.

@@ -111,7 +111,7 @@ impl AppendStream {
         self.busy = false;
         loop {
             let answer = self.next_answer(heartbeat.as_ref(), &mut last_sent).await?;
-            if answer == Answer::Working {
+            if matches!(answer, Answer::Working | Answer::Receiving) {
                 continue;
             }
             self.answered += 1;
@@ -133,7 +133,9 @@ impl AppendStream {
                     return Ok(higher(vote)?);
                 }
                 // The conflict concerns an earlier request, not this request.
-                Answer::Conflict | Answer::Working => return Err(LinkError::Truncated.into()),
+                Answer::Conflict | Answer::Working | Answer::Receiving => {
+                    return Err(LinkError::Truncated.into());
+                }
             }
         }
     }
@@ -183,6 +185,9 @@ impl Answers {
         // A leader that only TCP reaches must go silent. Its entries would prevent an election, while calls fail.
         if !self.rx.is_tcp() {
             self.heartbeat.last_contact.note(self.follower, rt::now());
+        }
+        if answer == Answer::Receiving {
+            self.heartbeat.last_transfer.note(self.follower, rt::now());
         }
         Ok(answer)
     }
@@ -280,7 +285,7 @@ impl ResultReader<'_> {
     async fn answer(&mut self) -> Answered {
         loop {
             let answer = self.rx.next().await?;
-            if answer == Answer::Working {
+            if matches!(answer, Answer::Working | Answer::Receiving) {
                 self.window.moved();
                 continue;
             }
@@ -556,7 +561,7 @@ fn outcome(
             })))
         }
         Answer::Higher(vote) => higher(vote).map(Some),
-        Answer::Working => Ok(None),
+        Answer::Working | Answer::Receiving => Ok(None),
     }
 }
 

@@ -12,10 +12,12 @@ use futures::{
 };
 use mosaik_base::{
     id::{GroupId, MemberId},
-    rt::{self, watch},
+    rt::{self, Instant, watch},
     wire::{END, MAX_FRAME, encode_frame, encode_frame_onto},
 };
-use mosaik_net::transport::{CloseCode, Link, LinkError, LinkReceiver, RecvHalf, SendHalf};
+use mosaik_net::transport::{
+    Arrival, CloseCode, Link, LinkError, LinkReceiver, RecvHalf, SendHalf,
+};
 use openraft::{
     async_runtime::watch::WatchReceiver as _,
     errors::{Fatal, RaftError},
@@ -44,7 +46,7 @@ use super::{
     types::{self, EntryError, Types},
     wire::{
         ANSWER_FRAME, Answer, Append, CALL_FRAME, Call, CallAnswer, Offer, ProtocolViolation,
-        TermAndCommit,
+        RECEIVING, TermAndCommit,
     },
 };
 use crate::{
@@ -286,6 +288,7 @@ struct Entries<'s> {
 /// A request that awaits its answer.
 struct PendingAppend {
     size: usize,
+    since: Instant,
     reply_to: Requester,
     /// The commit notification that this member submits to itself once the request is done. This is an *early commit*: the
     /// leader has stored the entries and forms a majority with this member, so this member need not wait to be told.
@@ -363,23 +366,36 @@ impl<'s> Entries<'s> {
                         return Ok(());
                     }
                 }
-                frame = async { rx.if_room(room).await.recv_frame().await }, if open => match frame? {
-                    Some(frame) => {
-                        if self.waiting.is_empty() {
-                            working.set(rt::sleep(pause()));
+                arrival = async { rx.if_room(room).await.arrival(RECEIVING).await }, if open => {
+                    if arrival? == Arrival::Partial {
+                        if self.follows && !self.waits_for_disk() {
+                            tx.write_all(&keep_alive(&Answer::Receiving)?).await?;
                         }
-                        self.enqueue(&frame)?;
+                        continue;
                     }
-                    None => open = false,
-                },
+                    let Some(frame) = rx.recv_frame().await? else {
+                        open = false;
+                        continue;
+                    };
+                    if self.waiting.is_empty() {
+                        working.set(rt::sleep(pause()));
+                    }
+                    self.enqueue(&frame)?;
+                }
                 () = &mut working, if self.follows && !self.waiting.is_empty() => {
-                    tx.write_all(&still_working()?).await?;
+                    tx.write_all(&keep_alive(&Answer::Working)?).await?;
                     working.set(rt::sleep(pause()));
                 }
                 error = tx.upkeep() => return Err(error.into()),
             }
         }
         Ok(())
+    }
+
+    /// Whether the disk delays this member, so that a slow link is no excuse.
+    fn waits_for_disk(&self) -> bool {
+        let oldest = self.waiting.front();
+        oldest.is_some_and(|oldest| oldest.since.elapsed() >= self.server.lease())
     }
 
     /// Validates one request of the leader, and submits it to openraft unless the intake is closed.
@@ -417,6 +433,7 @@ impl<'s> Entries<'s> {
         }
         let waiting = PendingAppend {
             size: frame.len(),
+            since: rt::now(),
             reply_to: Requester::Leader,
             commits: append.commits().map(|last| committed(append.vote, last)),
         };
@@ -437,6 +454,7 @@ impl<'s> Entries<'s> {
     fn notify_self(&mut self, committed: AppendEntriesRequest<Types>) -> Result<(), ServeError> {
         let waiting = PendingAppend {
             size: 0,
+            since: rt::now(),
             reply_to: Requester::Me,
             commits: None,
         };
@@ -549,9 +567,9 @@ fn given_up(error: LinkError) -> Result<(), ServeError> {
     }
 }
 
-/// Encodes the keep-alive that a follower sends while it waits for its disk.
-fn still_working() -> Result<Vec<u8>, LinkError> {
-    Ok(encode_frame(&Answer::Working, ANSWER_FRAME)?)
+/// Encodes an answer that a follower sends while it waits for its disk or its link.
+fn keep_alive(answer: &Answer) -> Result<Vec<u8>, LinkError> {
+    Ok(encode_frame(answer, ANSWER_FRAME)?)
 }
 
 fn error_answer(error: &AppendError<Types>) -> Answer {

@@ -3,6 +3,8 @@
 //! Entry payloads follow the head of their frame unencoded, so that neither side copies large
 //! payloads. Every incoming message is checked against openraft's assumptions.
 
+use std::time::Duration;
+
 use bytes::{Bytes, BytesMut};
 use mosaik_base::{
     id::MemberId,
@@ -32,6 +34,8 @@ pub(super) const CALL_FRAME: usize = 1024;
 pub(super) const OFFER_FRAME: usize = 64 * 1024;
 /// Largest frame that carries a chunk of a snapshot, in bytes.
 pub(super) const CHUNK_FRAME: usize = 512 * 1024;
+/// The interval at which a follower reports that a transfer from its leader advances.
+pub(super) const RECEIVING: Duration = Duration::from_millis(100);
 /// Exclusive limit for received terms and indices, so that a peer cannot cause an overflow.
 const MAX_NUMBER: u64 = 1 << 62;
 
@@ -79,6 +83,9 @@ pub(super) enum Answer {
     Higher(Vote),
     /// A keep-alive: the entries have arrived and are being written. Does not complete a request.
     Working,
+    /// A keep-alive: the disk keeps up, and further entries are arriving over a slow link. Does not
+    /// complete a request.
+    Receiving,
 }
 
 /// A call that is answered once.

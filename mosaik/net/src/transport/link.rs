@@ -1,9 +1,12 @@
 //! Typed frames over a stream.
 
-use std::marker::PhantomData;
+use std::{marker::PhantomData, time::Duration};
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use mosaik_base::wire::{self, DecodeError, EncodeError, HEADER_LEN};
+use mosaik_base::{
+    rt::{self, Instant},
+    wire::{self, DecodeError, EncodeError, HEADER_LEN},
+};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{CloseCode, Closed, Connection, RecvHalf, SendHalf};
@@ -45,7 +48,8 @@ impl<Tx: Serialize, Rx: DeserializeOwned> Link<Tx, Rx> {
                 half: recv,
                 buffer,
                 read_size: MIN_READ_SIZE,
-                ended: false,
+                read_at: None,
+                transfer_time: Duration::ZERO,
                 limit,
                 marker: PhantomData,
             },
@@ -115,9 +119,30 @@ pub struct LinkReceiver<T> {
     buffer: BytesMut,
     /// Grows to the maximum once a read has filled it.
     read_size: usize,
-    ended: bool,
+    /// When `arrival` last got bytes.
+    read_at: Option<Instant>,
+    /// The time spent within frames since the last [`Arrival::Partial`], less the time between frames.
+    transfer_time: Duration,
     limit: usize,
     marker: PhantomData<fn() -> T>,
+}
+
+/// How much of the next frame has arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Arrival {
+    /// The frame or the end marker is complete, and can be received without a wait.
+    Whole,
+    /// Further bytes have arrived, but not the last one.
+    Partial,
+}
+
+/// What the buffer of a receiver starts with.
+enum Buffered {
+    /// A complete frame, with the length of its payload.
+    Frame(usize),
+    End,
+    /// The next read should have room for this many further bytes, besides the usual read-ahead.
+    Incomplete(usize),
 }
 
 impl<T> LinkReceiver<T> {
@@ -160,33 +185,67 @@ impl<T> LinkReceiver<T> {
         !self.buffer.is_empty()
     }
 
+    /// Waits until the next frame is complete, without taking it. Cancel-safe.
+    ///
+    /// On a slow link, a frame or a series of frames can need many seconds. So that the caller can tell this from
+    /// silence, the result is [`Arrival::Partial`] about once in each `interval`, while bytes keep arriving and
+    /// most of the time passes in the middle of a frame.
+    pub async fn arrival(&mut self, interval: Duration) -> Result<Arrival, LinkError> {
+        let mut has_read = false;
+        while let Buffered::Incomplete(expected) = self.buffered()? {
+            if has_read && self.transfer_time >= interval {
+                self.transfer_time = Duration::ZERO;
+                return Ok(Arrival::Partial);
+            }
+            let was_within_frame = self.is_within_frame();
+            self.read_more(expected).await?;
+            has_read = true;
+            let now = rt::now();
+            let waited = now - self.read_at.replace(now).unwrap_or(now);
+            self.transfer_time = match was_within_frame {
+                true => self.transfer_time + waited,
+                false => self.transfer_time.saturating_sub(waited),
+            };
+        }
+        Ok(Arrival::Whole)
+    }
+
     /// Reads until the buffer starts with a complete frame. Returns the payload length.
     async fn fill(&mut self) -> Result<Option<usize>, LinkError> {
-        if self.ended {
-            return Ok(None);
-        }
         loop {
-            let mut expected = 0;
-            if let Some((header, body)) = self.buffer.split_first_chunk::<HEADER_LEN>() {
-                let Some(len) = wire::frame_len(*header, self.limit)? else {
-                    self.ended = true;
-                    return Ok(None);
-                };
-                if body.len() >= len {
-                    return Ok(Some(len));
-                }
-                if len >= wire::MIN_SHARED {
-                    // A buffer that grows by doubling is copied again and again, and ends up twice as large as its frame.
-                    expected = (len - body.len()).min(body.len() * MAX_GROWTH);
-                }
-            }
-            self.buffer.reserve(expected + self.read_size);
-            match self.half.read_buf(&mut self.buffer).await? {
-                0 => return Err(LinkError::Truncated),
-                read if read >= self.read_size => self.read_size = MAX_READ_SIZE,
-                _ => {}
-            }
+            let expected = match self.buffered()? {
+                Buffered::Frame(len) => return Ok(Some(len)),
+                Buffered::End => return Ok(None),
+                Buffered::Incomplete(expected) => expected,
+            };
+            self.read_more(expected).await?;
         }
+    }
+
+    fn buffered(&self) -> Result<Buffered, LinkError> {
+        let Some((header, body)) = self.buffer.split_first_chunk::<HEADER_LEN>() else {
+            return Ok(Buffered::Incomplete(0));
+        };
+        Ok(match wire::frame_len(*header, self.limit)? {
+            // The marker stays in the buffer, so each later call finds it again.
+            None => Buffered::End,
+            Some(len) if body.len() >= len => Buffered::Frame(len),
+            // A buffer that grows by doubling is copied again and again, and ends up twice as large as its frame.
+            Some(len) if len >= wire::MIN_SHARED => {
+                Buffered::Incomplete((len - body.len()).min(body.len() * MAX_GROWTH))
+            }
+            Some(_) => Buffered::Incomplete(0),
+        })
+    }
+
+    async fn read_more(&mut self, expected: usize) -> Result<(), LinkError> {
+        self.buffer.reserve(expected + self.read_size);
+        match self.half.read_buf(&mut self.buffer).await? {
+            0 => return Err(LinkError::Truncated),
+            read if read >= self.read_size => self.read_size = MAX_READ_SIZE,
+            _ => {}
+        }
+        Ok(())
     }
 }
 

@@ -50,7 +50,7 @@ pub use alpn::Alpn;
 pub use connection::{Closed, Connection, RecvHalf, SendHalf};
 pub use endpoint::{CarrierConfig, Config, Endpoint};
 pub(crate) use endpoint::{Incoming, NotAdmitted};
-pub use link::{Halves, Link, LinkError, LinkReceiver, LinkSender};
+pub use link::{Arrival, Halves, Link, LinkError, LinkReceiver, LinkSender};
 pub use pool::Pool;
 pub use reach::{Reach, parse_authorities, parse_relay};
 pub use request::{Acceptor, refuse, within};

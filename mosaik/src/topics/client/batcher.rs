@@ -3,6 +3,9 @@
 //! A batch takes further messages until it is full, or until no other batch is in flight. So only full batches overlap, and a slow
 //! feed does not send more and smaller batches.
 //!
+//! Batches overlap only as far as the topic can store them within [`IN_FLIGHT_TIME`]. On a slow link, further batches would gain
+//! nothing, and all other commands would wait behind them in the log, including those that renew the leases of workers.
+//!
 //! Delayed messages travel in the same batches as plain ones, so they keep their order, and a producer that alternates between the
 //! two kinds still fills its batches.
 
@@ -48,6 +51,8 @@ const CHECK: Duration = Duration::from_secs(1);
 /// The least time between the beginnings of two runs. It limits the log entries that a producer wastes on a topic that keeps
 /// declining its batches.
 const RUN_PAUSE: Duration = Duration::from_secs(1);
+/// The bytes in flight are limited to what the topic stores in this time, at the pace of the last batch.
+const IN_FLIGHT_TIME: Duration = Duration::from_secs(3);
 
 type Outcome = Result<Arc<AppendedOnce>, AppendError>;
 
@@ -80,6 +85,8 @@ struct Queue {
     rejections: u64,
     last_rejection: Option<AppendError>,
     run_allowed_at: Option<Instant>,
+    /// The most bytes in batches that overlap. A single batch may be larger.
+    window: usize,
 }
 
 struct OpenBatch {
@@ -273,8 +280,15 @@ impl Batcher {
                 if queue.pipeline.is_idle() {
                     queue.close_batch();
                 }
-                while let Some((batch, mode)) = queue.pipeline.next_call() {
-                    calls.push_back(self.writer.send(batch.append.clone(), mode));
+                while (calls.is_empty() || queue.has_room_in_window())
+                    && let Some((batch, mode)) = queue.pipeline.next_call()
+                {
+                    let bytes = batch.bytes;
+                    let began = rt::now();
+                    let call = self.writer.send(batch.append.clone(), mode);
+                    calls.push_back(
+                        call.map(move |outcome| (outcome, window(bytes, began.elapsed()))),
+                    );
                 }
                 if calls.is_empty() {
                     queue.last = None;
@@ -284,8 +298,9 @@ impl Batcher {
             }
             tokio::select! {
                 biased;
-                Some(outcome) = calls.next() => {
+                Some((outcome, window)) = calls.next() => {
                     let mut queue = lock(&self.queue);
+                    queue.window = window;
                     if let Some(verdict) = queue.pipeline.end_call(outcome) {
                         queue.answer(verdict);
                     }
@@ -304,7 +319,18 @@ impl Batcher {
     }
 }
 
+/// The bytes that may be in flight after a batch of `bytes` has taken `time`.
+fn window(bytes: usize, time: Duration) -> usize {
+    let window = bytes as u128 * IN_FLIGHT_TIME.as_micros() / time.as_micros().max(1);
+    usize::try_from(window).unwrap_or(usize::MAX)
+}
+
 impl Queue {
+    fn has_room_in_window(&self) -> bool {
+        let sizes = self.pipeline.with_next_call().map(|batch| batch.bytes);
+        sizes.sum::<usize>() <= self.window
+    }
+
     /// Lets the batches overlap once one of them has to wait for its predecessor.
     fn allow_run_if_wanted(&mut self) {
         let is_recent = |time: Instant| time.elapsed() < RUN_PAUSE;

@@ -111,6 +111,11 @@ impl<B> Pipeline<B> {
         self.next_run = Some(run);
     }
 
+    /// The batches that would be in flight after the next call.
+    pub(crate) fn with_next_call(&self) -> impl Iterator<Item = &B> {
+        self.batches.iter().take(self.in_flight + 1)
+    }
+
     /// Returns a batch that must be sent now.
     pub(crate) fn next_call(&mut self) -> Option<(&B, Mode)> {
         let mode = self.mode;

@@ -241,9 +241,11 @@ impl Checkup {
             membership: status.membership.as_ref()?,
             last: status.last.map(|last| last.index),
             applied: applied.max(status.applied.map(|last| last.index)),
+            committed: status.committed.map(|last| last.index),
             stored: &status.replication,
             confirmed: status.confirmed.map(time),
             contact: &contact,
+            transfer: &|member| node.last_transfer(member).map(time),
         }))
     }
 

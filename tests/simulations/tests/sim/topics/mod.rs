@@ -16,5 +16,6 @@ mod readers;
 mod reading;
 mod retention;
 mod shortage;
+mod slow_links;
 mod spilling;
 mod store;

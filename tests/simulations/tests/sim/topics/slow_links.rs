@@ -1,0 +1,85 @@
+//! Topics and queues go at the pace of a slow link, and take no transfer for a failure.
+
+use std::time::Duration;
+
+use futures::stream;
+use mosaik::{
+    sim::{Conditions, World},
+    topics::TopicMember,
+};
+
+use super::store::{Item, member, with_store};
+use crate::outbox::site::Program;
+
+const SECOND: Duration = Duration::from_secs(1);
+const ROOMY: Program<TopicMember> = |seat| member(seat).retain_bytes(256 << 20).join();
+
+fn limit_links(world: &World, bytes_per_second: u64) {
+    world.set_conditions(Conditions {
+        bandwidth: Some(bytes_per_second),
+        ..Conditions::lan()
+    });
+}
+
+fn large(number: u64, bytes: usize) -> Item {
+    Item {
+        key: number,
+        number,
+        filler: "x".repeat(bytes),
+    }
+}
+
+/// Sends `count` items of 100 KB, while a second producer measures how long other commands wait.
+fn check_import(bytes_per_second: u64, count: u64) {
+    with_store(3, ROOMY, async |topic| {
+        let leader = topic.leader().await;
+        let bystander = Item::producer(&leader.seat.network);
+        bystander.send(large(0, 0)).await.unwrap();
+        // The importer is on the leader's node, so its batches reach the log faster than they leave it.
+        limit_links(&topic.world, bytes_per_second);
+        let importer = Item::producer(&leader.seat.network);
+        let batch_time = SECOND.mul_f64(f64::from(1 << 20) / bytes_per_second as f64);
+
+        let items = (1..=count).map(|number| large(number, 100_000));
+        let stays_online = async {
+            loop {
+                for node in topic.running() {
+                    let status = node.seat.status();
+                    assert!(status.is_online, "{:?}", status.waits);
+                }
+                topic.world.sleep(SECOND / 4).await;
+            }
+        };
+        let others_pass = async {
+            loop {
+                let began = topic.world.elapsed();
+                bystander.send(large(0, 0)).await.unwrap();
+                let waited = topic.world.elapsed() - began;
+                assert!(waited < batch_time + 2 * SECOND, "{waited:?}");
+                topic.world.sleep(SECOND / 4).await;
+            }
+        };
+        let began = topic.world.elapsed();
+        tokio::select! {
+            biased;
+            sent = importer.send_all(stream::iter(items)) => sent.unwrap(),
+            () = stays_online => {}
+            () = others_pass => {}
+        }
+        let took = topic.world.elapsed() - began;
+        let link_time = SECOND.mul_f64(count as f64 * 100_000.0 / bytes_per_second as f64);
+        assert!(took < link_time.mul_f64(1.2), "{took:?}");
+    });
+}
+
+#[test]
+#[ignore = "heavy"]
+fn import_at_8_mbit_keeps_topic_online() {
+    check_import(1_000_000, 70);
+}
+
+#[test]
+#[ignore = "heavy"]
+fn import_at_1_mbit_keeps_topic_online() {
+    check_import(125_000, 40);
+}
