@@ -70,6 +70,7 @@ impl LocalLeader {
             | Item::End { .. }
             | Item::Resume
             | Item::Switch(_)
+            | Item::SwitchInPlace(_)
             | Item::Fire { .. }
             | Item::FireFairly { .. }
             | Item::Hold(_) => Err(SubmitError::Malformed),

@@ -319,7 +319,14 @@ impl Applier {
                 ItemReply::Verdict
             }
             Item::Import(step) => ItemReply::Import(self.import(id.index, *step)),
-            Item::Switch(switch) => ItemReply::Schema(self.switch(id.index, &switch)?),
+            Item::Switch(switch) => ItemReply::Schema(self.switch(id.index, &switch, false)?),
+            Item::SwitchInPlace(switch) => {
+                // A recording may be replayed by a later build, which fills the new fields without asking whether the
+                // schema has them. No caller waits for such a replay, so it resets those fields. A recovery, a repair
+                // and an export must keep what the members have kept, because the later commands rely on it.
+                let is_in_place = !self.checks.is_rehearsal();
+                ItemReply::Schema(self.switch(id.index, &switch, is_in_place)?)
+            }
             Item::Fire { leader, most } => self.fire((id, place), leader, most, false)?,
             Item::FireFairly { leader, most } => self.fire((id, place), leader, most, true)?,
             Item::Hold(is_held) => {
@@ -339,14 +346,19 @@ impl Applier {
     }
 
     /// Applies a switch. Returns whether the schema has changed.
-    fn switch(&mut self, index: u64, switch: &Switch) -> Result<bool, ApplyError> {
+    fn switch(
+        &mut self,
+        index: u64,
+        switch: &Switch,
+        is_in_place: bool,
+    ) -> Result<bool, ApplyError> {
         let state = &mut self.state;
         if state.superseded.is_some() || !state.schema.allows(switch) {
             return Ok(false);
         }
         // A failed attempt counts too, because a later program might replay it with another result.
         state.schema.switched_at = Some(index);
-        match self.machine.switch(switch) {
+        match self.machine.switch(switch, is_in_place) {
             Ok(()) => {}
             Err(SwitchError::Unfit(reason)) => {
                 return Err(FatalError::Switch {

@@ -104,7 +104,7 @@ pub enum Item<B = Bytes> {
     Resume,
     /// `Commands` or `Calls` in a schema other than the base.
     Tagged(Batch<B>),
-    /// Replaces the group's schema.
+    /// Replaces the group's schema, and converts the state, which resets its early values.
     Switch(Box<Switch>),
     /// Holds the next switch back, or ends the hold.
     Hold(bool),
@@ -115,6 +115,9 @@ pub enum Item<B = Bytes> {
     FireFairly { leader: PeerId, most: u32 },
     /// A batch that a node sends on behalf of one of its own clients.
     OnBehalf(Principal, Batch<B>),
+    /// Like `Switch`, for a state in which the leader has found no early values to reset. So each replica keeps the state
+    /// that it has in memory, with any early value that a command has stored since.
+    SwitchInPlace(Box<Switch>),
 }
 
 impl<B> Item<B> {
@@ -317,6 +320,7 @@ impl<B> Item<B> {
             | Self::Import(_)
             | Self::End { .. }
             | Self::Switch(_)
+            | Self::SwitchInPlace(_)
             | Self::Hold(_)
             | Self::Fire { .. }
             | Self::FireFairly { .. }
@@ -348,7 +352,9 @@ impl Item {
             | Self::Calls { commands, .. }
             | Self::Tagged(Batch { commands, .. })
             | Self::OnBehalf(_, Batch { commands, .. }) => commands.len(),
-            Self::Switch(switch) => wire::encode(switch).map_or(0, |bytes| bytes.len()),
+            Self::Switch(switch) | Self::SwitchInPlace(switch) => {
+                wire::encode(switch).map_or(0, |bytes| bytes.len())
+            }
             Self::Verdict { winner } | Self::End { winner, .. } => {
                 winner.founders.len() * size_of::<PeerId>() * 2
             }
@@ -370,7 +376,10 @@ impl<B> Entry<B> {
         self.items.iter().any(|item| {
             item.batch().is_some()
                 || item.is_firing()
-                || matches!(item, Item::Switch(_) | Item::Import(_))
+                || matches!(
+                    item,
+                    Item::Switch(_) | Item::SwitchInPlace(_) | Item::Import(_)
+                )
         })
     }
 }

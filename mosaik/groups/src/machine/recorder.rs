@@ -18,7 +18,7 @@ use mosaik_base::{
     rt::{lock, watch},
     wire,
 };
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, RwLock, oneshot};
 
 pub(crate) use self::copies::{DigestCopy, HeldCopy};
 use self::{
@@ -45,6 +45,8 @@ pub struct Recorder {
     marks_changed: Notify,
     snapshot_wanted: Notify,
     room: Room,
+    /// The leader holds a read guard while it attempts a switch, and a snapshot waits for the write guard.
+    switching: RwLock<()>,
 }
 
 #[derive(Debug, Default)]

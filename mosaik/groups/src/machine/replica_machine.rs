@@ -702,7 +702,7 @@ impl Machine {
     pub(crate) fn check_switch(&self, switch: &Switch) -> Result<(), SwitchError> {
         self.outage().between_undos(CHECK_RETRIES, || {
             self.timers_after(switch)?;
-            let (_, Some(state)) = self.prepare(switch, &mut Losses::new())? else {
+            let (_, Some(state)) = self.prepare(switch, false, &mut Losses::new())? else {
                 return Ok(());
             };
             self.state
@@ -713,9 +713,11 @@ impl Machine {
     }
 
     /// Converts the state for a switch. The caller then sets the schema.
-    pub fn switch(&mut self, switch: &Switch) -> Result<(), SwitchError> {
+    ///
+    /// With `is_in_place`, a state that already has the new type stays as it is, and keeps its early values.
+    pub fn switch(&mut self, switch: &Switch, is_in_place: bool) -> Result<(), SwitchError> {
         let mut reset = Losses::new();
-        let (next, state) = self.prepare(switch, &mut reset)?;
+        let (next, state) = self.prepare(switch, is_in_place, &mut reset)?;
         let timers = self.timers_after(switch)?;
         let replace: Replace = match state {
             Some(state) => read_state(&next, &state)
@@ -750,6 +752,7 @@ impl Machine {
     fn prepare(
         &self,
         switch: &Switch,
+        is_in_place: bool,
         reset: &mut Losses,
     ) -> Result<(Arc<Selection>, Option<Vec<u8>>), SwitchError> {
         let now = self.schemas.get();
@@ -784,10 +787,13 @@ impl Machine {
             .transpose()
             .map_err(SwitchError::Unfit)?;
         // A store computes no values, so it has no early values to reset.
+        let skips_reset = is_in_place || switch.schema.is_store();
+        // A program with other defaults than the leader's has filled the new fields with other values.
+        let has_same_defaults = switch.schema.state() == next.running.schema.state();
         let is_uniform = forward
             .as_ref()
             .is_none_or(|forward| !forward.changes().rewrites)
-            || (switch.schema.is_store() && switch.schema.state() == next.running.schema.state());
+            || (skips_reset && has_same_defaults);
         if runs == Runs::Current && is_target && is_uniform {
             // The state in memory already has the new type, and holds nothing that the switch must reset.
             return Ok((next, None));

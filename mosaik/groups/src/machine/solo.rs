@@ -329,8 +329,10 @@ impl Replica {
         group: GroupId,
         charter: CharterId,
     ) -> Result<Self, ErrorText> {
+        let mut applier = Applier::new(machine, charter, None).map_err(ErrorText::of)?;
+        applier.begin_rehearsal();
         Ok(Self {
-            applier: Applier::new(machine, charter, None).map_err(ErrorText::of)?,
+            applier,
             reader,
             snapshots: SnapshotStore::memory(group, charter),
         })

@@ -41,7 +41,7 @@ impl Trial {
                 checked.map_err(ErrorText::of)?;
             }
             match item {
-                Item::Switch(_) => return Err(SWITCHED.into()),
+                Item::Switch(_) | Item::SwitchInPlace(_) => return Err(SWITCHED.into()),
                 Item::Import(step) => self.check_import(*step)?,
                 _ => {}
             }

@@ -66,6 +66,27 @@ pub(super) async fn recount(member: &LocalMember) -> EarlyCounts {
     published(member)
 }
 
+/// Whether this member may have early values, or a connected member or observer has found some in its last count.
+///
+/// With `skips_writers`, asks only the observers, because a [`recount`] has just cleared the writers. A peer that gives no
+/// count is treated like an absent peer, whose state is compared after the switch.
+pub(super) async fn are_found(member: &LocalMember, skips_writers: bool) -> bool {
+    let mut sessions = member.peer_sessions();
+    if skips_writers {
+        sessions.retain(|session| !session.writer);
+    } else {
+        count_locally(member).await;
+        let own = published(member).get(&member.me().peer);
+        if !own.is_ok_and(|losses| losses.is_empty()) {
+            return true;
+        }
+    }
+    let sessions = sessions.into_iter();
+    let asked = sessions.map(|session| fetch(session.conn.connection, member.group(), None));
+    let counts = join_all(asked.collect::<Vec<_>>()).await;
+    counts.iter().flatten().any(|losses| !losses.is_empty())
+}
+
 /// Returns the last count, or with `after` a new count in a state that has the entry at that index.
 pub async fn own_count(member: &LocalMember, after: Option<u64>) -> Count {
     if !are_possible(member) {

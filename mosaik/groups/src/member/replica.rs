@@ -543,6 +543,11 @@ impl Replica {
         self.checker.filled_slots(None).map_err(ErrorText::of)
     }
 
+    /// See [`Machine::is_drafted`].
+    pub(crate) fn is_drafted(&self) -> bool {
+        self.checker.is_drafted()
+    }
+
     /// Tries a switch on a copy of the state.
     pub(crate) async fn check_switch(&self, switch: Switch) -> Result<(), ErrorText> {
         let checker = self.checker.clone();

@@ -1,7 +1,8 @@
 //! Early values: fields and variants that commands have stored before the group's schema has them.
 //!
 //! Only the members that applied a command with the newer program have its early values. A snapshot
-//! cannot hold them, and the switch resets the fields. So they hold the automatic switch back.
+//! cannot hold them, so replicas may differ in them, and they hold the automatic switch back. An ordered switch resets
+//! the fields, for which it must rebuild the state. Without early values, the state stays in place.
 
 use std::fmt;
 

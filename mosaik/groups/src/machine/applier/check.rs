@@ -10,7 +10,7 @@ use crate::{
         FatalError, Machine,
         applied_index::AppliedIndex,
         draft::muted,
-        entry::{Entry, ItemReply, UNSEALED_FORMAT},
+        entry::{Entry, Item, ItemReply, UNSEALED_FORMAT},
         unsealed::Panic,
     },
     proto::{
@@ -38,6 +38,8 @@ pub(crate) enum Judge {
 #[derive(Debug, Default)]
 pub(super) struct Checks {
     judge: Judge,
+    /// Whether the applier runs outside any group, so that its state never becomes a member's.
+    is_rehearsal: bool,
     /// The level of the entry that is being applied.
     level: Level,
     /// The failed calls that no seal records, by entry.
@@ -71,6 +73,10 @@ impl Checks {
         matches!(self.judge, Judge::Seal(_)) && self.level >= Level::V6 && !machine.is_drafted()
     }
 
+    pub(super) fn is_rehearsal(&self) -> bool {
+        self.is_rehearsal
+    }
+
     pub(super) fn last_unsealed_panic(&self) -> Option<u64> {
         self.last_recalled
     }
@@ -80,6 +86,10 @@ impl Checks {
 impl Applier {
     pub(crate) fn set_judge(&mut self, judge: Judge) {
         self.checks.judge = judge;
+    }
+
+    pub(crate) fn begin_rehearsal(&mut self) {
+        self.checks.is_rehearsal = true;
     }
 
     pub(crate) fn set_shown_index(&mut self, index: Arc<AppliedIndex>) {
@@ -248,6 +258,14 @@ impl Applier {
             if has_failed {
                 return Err(behind(index, Cause::OtherBuild));
             }
+            self.recorder.want_mark();
+        } else if entry
+            .items
+            .iter()
+            .any(|item| matches!(item, Item::SwitchInPlace(_)))
+        {
+            // The new fields enter the digest here. This member may have other early values than the leader, if it was
+            // away during the count, or if a restart has dropped a value since.
             self.recorder.want_mark();
         }
         Ok(())

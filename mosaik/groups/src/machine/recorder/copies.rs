@@ -9,7 +9,7 @@ use mosaik_base::{
     error_text::ErrorText,
     rt::{self, COSTLY_COPY, Instant, lock},
 };
-use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
+use tokio::sync::{OwnedRwLockWriteGuard, RwLock, RwLockReadGuard};
 
 use super::{Inner, REST, Recorder};
 use crate::{
@@ -23,6 +23,9 @@ const WHILE_HELD: Duration = Duration::from_secs(1);
 
 /// The longest time that an export waits for another copy. A stuck disk may keep the copy of a snapshot for good.
 const EXPORT_PATIENCE: Duration = Duration::from_secs(20);
+
+/// The longest time that a snapshot waits for a switch. The commit of that switch may need a new snapshot for a follower.
+const SWITCH_PATIENCE: Duration = Duration::from_secs(300);
 
 /// A state whose digest takes less time than this is kept for the check of its encoding. A later state may have too few
 /// items to show an unstable order.
@@ -163,9 +166,19 @@ impl Recorder {
         copy
     }
 
-    /// Waits until no comparison and no export holds a costly copy, so that a snapshot's copy is the only one.
+    /// Waits until no comparison and no export holds a costly copy, so that a snapshot's copy is the only one. Also
+    /// waits while snapshots are [postponed](Self::postpone_snapshots).
     pub(crate) async fn until_room_for_copy(&self) {
         drop(self.room.write().await);
+        drop(rt::timeout(SWITCH_PATIENCE, self.switching.write()).await);
+    }
+
+    /// Keeps new snapshots waiting while the guard lives.
+    ///
+    /// A switch in place keeps the early values that commands store after their count, and a snapshot before that switch
+    /// omits them. If all members took one in between and then crashed, none could reproduce the switch.
+    pub(crate) async fn postpone_snapshots(&self) -> RwLockReadGuard<'_, ()> {
+        self.switching.read().await
     }
 
     /// Waits until the state has no other costly copy. Returns `None` if the state is cheap, or after a time limit.
@@ -317,6 +330,25 @@ mod tests {
         drop(turn);
         recorder.until_room_for_copy().await;
         assert!(recorder.copy_budget().allows_copy());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn snapshot_waits_for_a_switch_within_a_limit() {
+        let recorder = Recorder::default();
+        for (switch_time, wait) in [(7, 7), (1000, SWITCH_PATIENCE.as_secs())] {
+            let began = rt::now();
+            let postponed = recorder.postpone_snapshots().await;
+            let switch = async {
+                rt::sleep(Duration::from_secs(switch_time)).await;
+                drop(postponed);
+            };
+            let snapshot = async {
+                recorder.until_room_for_copy().await;
+                began.elapsed()
+            };
+            let ((), waited) = tokio::join!(switch, snapshot);
+            assert_eq!(waited.as_secs(), wait);
+        }
     }
 
     #[tokio::test(start_paused = true)]

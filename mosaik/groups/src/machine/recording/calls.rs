@@ -220,7 +220,7 @@ impl Calls {
             Item::Withdraw { request } if self.is_new(*request) => self.answer(*request, SETTLED),
             Item::Fire { .. } | Item::FireFairly { .. } => return Some("(timers)"),
             Item::Import(step) if matches!(**step, Step::Finish { .. }) => return Some("(import)"),
-            Item::Switch(switch) => {
+            Item::Switch(switch) | Item::SwitchInPlace(switch) => {
                 self.expect(switch);
                 return Some("(switch)");
             }

@@ -173,7 +173,8 @@ impl Comparison {
         self.is_state_stable().await
     }
 
-    async fn is_state_stable(&self) -> bool {
+    /// Whether equal states have equal digests, so that a comparison can find a difference.
+    pub(crate) async fn is_state_stable(&self) -> bool {
         let checker = self.parts.checker.clone();
         if !self.recorder().is_unstable() && !rt::blocking(move || checker.is_stable()).await {
             self.recorder().set_unstable();

@@ -416,7 +416,12 @@ async fn has_item(
 }
 
 fn is_value(item: &Item<&[u8]>) -> bool {
-    item.batch().is_some() || matches!(item, Item::Import(_) | Item::Switch(_)) || item.is_firing()
+    item.batch().is_some()
+        || matches!(
+            item,
+            Item::Import(_) | Item::Switch(_) | Item::SwitchInPlace(_)
+        )
+        || item.is_firing()
 }
 
 #[cfg(test)]

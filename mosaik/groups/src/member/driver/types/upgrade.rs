@@ -19,7 +19,7 @@ use super::{
     versions::Versions,
 };
 use crate::{
-    leader::{proposer::MAX_ITEM, supported_commands::Pause},
+    leader::proposer::MAX_ITEM,
     machine::{Item, ItemReply},
     member::{
         early_values,
@@ -32,8 +32,6 @@ use crate::{
 
 /// How long calls wait for a switch that has no delay, from the time that a leader is known.
 const MAX_IMMINENT: Duration = Duration::from_secs(5);
-/// How long commands may wait for the last count of early values, besides twice the time of the count before.
-const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// The state of a pending switch.
 #[derive(Default)]
@@ -277,41 +275,43 @@ fn add_hosts_of_placer(host: &Host, participants: &mut Vec<Participant>) {
 }
 
 /// Tries the conversion, then proposes the switch. Fails only if another attempt would fail too.
+///
+/// All steps before the proposal work on clones of the state, so commands continue meanwhile.
 async fn try_switch(
     local_member: &LocalMember,
     replica: &Arc<Replica>,
     switch: Switch,
     surveyed: VecMap<PeerId, u64>,
 ) -> Result<(), ErrorText> {
-    let item = Item::Switch(Box::new(switch.clone()));
-    if item.size() > MAX_ITEM {
+    if Item::Switch(Box::new(switch.clone())).size() > MAX_ITEM {
         return Err("the schemas are too large for a log entry".into());
     }
+    let postponed = replica.comparison().recorder().postpone_snapshots().await;
     // An early variant fails the conversion, and must hold the switch back instead.
     let checked = replica.check_switch(switch.clone()).await;
-    let counts = !switch.is_ordered && early_values::are_possible(local_member);
-    let began = rt::now();
+    let are_possible = early_values::are_possible(local_member);
+    // A member can miss an early value that comes after the count. Only a reset or a comparison makes it equal again.
+    let is_incomparable = are_possible && !Box::pin(replica.comparison().is_state_stable()).await;
+    let counts = are_possible && !switch.is_ordered;
     if counts && !early_values::recount(local_member).await.is_empty() {
         debug!("early values hold the switch back");
         return Ok(());
     }
-    let counting = began.elapsed();
     checked?;
-    let mut pause = None;
-    if counts {
-        pause = Box::pin(pause_without_early_values(local_member, replica, counting)).await;
-        if pause.is_none() {
-            debug!("the last count of early values holds the switch back");
-            return Ok(());
-        }
-    }
+    let resets = is_incomparable
+        || (are_possible && Box::pin(early_values::are_found(local_member, counts)).await);
+    // The library's own states need no conversion either, but they have no seals that would compare them.
+    let item = match resets || switch.converts || !replica.is_drafted() {
+        true => Item::Switch(Box::new(switch.clone())),
+        false => Item::SwitchInPlace(Box::new(switch.clone())),
+    };
     if session_serials(&local_member.peer_sessions()) != surveyed {
         debug!("the peers have changed since the survey");
         return Ok(());
     }
     info!("proposing the switch to the new types");
     let result = replica.submit(item).await;
-    drop(pause);
+    drop(postponed);
     debug!(?result, "the switch was proposed");
     let selection = local_member.shared().program().schemas().get();
     let has_failed = matches!(result, Ok((_, ItemReply::Schema(false))));
@@ -321,18 +321,4 @@ async fn try_switch(
         return Err("the replicas could not convert the state; see their logs".into());
     }
     Ok(())
-}
-
-/// Pauses the commands and counts the early values again, so that no command stores one between the count
-/// and the switch. `counting` is the time of the count before. Returns the pause if no member has any.
-async fn pause_without_early_values<'a>(
-    local_member: &LocalMember,
-    replica: &'a Replica,
-    counting: Duration,
-) -> Option<Pause<'a>> {
-    let pause = replica.gate().pause();
-    let has_none = rt::timeout(counting * 2 + MAX_PAUSE, async {
-        replica.fence().await.is_ok() && early_values::recount(local_member).await.is_empty()
-    });
-    (has_none.await == Ok(true)).then_some(pause)
 }

@@ -1,7 +1,7 @@
 //! Commands that store a new field or variant before the switch.
 
 use futures::FutureExt as _;
-use mosaik::collections::Vec as Sequence;
+use mosaik::{Ctx, collections::Vec as Sequence, sim::Conditions};
 use mosaik_tests::{Observed, Trade};
 
 use super::{
@@ -54,6 +54,8 @@ macro_rules! version {
             struct State {
                 orders: Vec<Order>,
                 last: Trade,
+                /// The book advises such a collection for large states.
+                by_id: imbl::OrdMap<u64, Status>,
             }
 
             #[mosaik::group]
@@ -62,7 +64,13 @@ macro_rules! version {
                 fn place(&mut self, id: u64) -> u64 {
                     self.orders.push(order(id));
                     self.last = Trade::new(id);
+                    self.by_id.insert(id, Status::Open);
                     id
+                }
+
+                #[command]
+                fn has_member(&mut self, ctx: &Ctx, path: String) -> bool {
+                    ctx.schema_has(&path)
                 }
 
                 /// An order with a value in its new field counts as having a memo.
@@ -70,6 +78,12 @@ macro_rules! version {
                 fn orders(&self) -> Orders {
                     let parts = |one: &Order| (one.id, format!("{one:?}").contains("Some").then(String::new));
                     self.orders.iter().map(parts).collect()
+                }
+
+                /// A state that is encoded and decoded gets another address.
+                #[query]
+                fn address(&self) -> u64 {
+                    self.orders.as_ptr() as u64
                 }
             }
 
@@ -92,6 +106,23 @@ macro_rules! version {
                         store_reader!(book, book.iter().map(|one| (one.id, None)))
                     }]
                 }
+            }
+
+            #[allow(dead_code, reason = "the tests observe only one version")]
+            pub(super) const OBSERVER: Program = |network| Arc::new(StateGroup::from(desk(network).observe()));
+
+            /// The place of the orders in the memory of a member.
+            #[allow(dead_code, reason = "the tests ask only one version")]
+            pub(super) async fn address(network: &Network) -> u64 {
+                let member = StateGroup::from(desk(network).upgrade_after(Duration::ZERO).join());
+                member.address().await.unwrap()
+            }
+
+            /// Asks in the log whether the group has switched to the field `at`.
+            #[allow(dead_code, reason = "not every version has that field")]
+            pub(super) fn has_field(network: &Network) -> Reply<bool> {
+                let member = StateGroup::from(desk(network).upgrade_after(Duration::ZERO).join());
+                async move { member.has_member("Order.at".into()).await }.boxed()
             }
 
             /// The program with the group, the program with the store, and the group without a delay.
@@ -149,6 +180,39 @@ fn trim<'de, D: serde::Deserializer<'de>>(input: D) -> Result<String, D::Error> 
 }
 
 impl Deployment {
+    /// Ends the hold of the switch, and places an order on the leader: before that end, or this many milliseconds after it.
+    /// Returns whether the order precedes the switch in the log.
+    async fn place_around_release(
+        &self,
+        delay: Option<u64>,
+        has_field: fn(&Network) -> Reply<bool>,
+    ) -> bool {
+        // The leader's count then takes 20 ms, and misses an order that arrives meanwhile.
+        self.world.set_conditions(Conditions {
+            latency: Duration::from_millis(10),
+            ..Conditions::default()
+        });
+        let report = self.on(0, async |(network, _)| {
+            network.groups().report("desk").await
+        });
+        let leader = report.await.unwrap().best().unwrap().leader;
+        let at = self
+            .hosts
+            .iter()
+            .position(|host| Some(host.peer()) == leader)
+            .unwrap();
+        let Some(delay) = delay else {
+            self.place(at).await;
+            self.upgrade(at, Upgrade::Release).await.unwrap();
+            return true;
+        };
+        self.upgrade(at, Upgrade::Release).await.unwrap();
+        self.world.sleep(Duration::from_millis(delay)).await;
+        let asked = self.on(at, |(network, _)| has_field(&network));
+        let ((), has_switched) = futures::join!(self.place(at), asked);
+        !has_switched.unwrap()
+    }
+
     /// Checks that the switch does not come, and that each member explains the reason with `words`.
     async fn check_held(&self, words: &str) {
         self.world.sleep(Duration::from_secs(11 * 60)).await;
@@ -220,29 +284,96 @@ fn early_variant_holds_switch_until_program_is_corrected() {
 #[test]
 #[ignore = "long"]
 fn early_value_just_before_the_switch_is_kept() {
-    let numbers = [0, 10, 30, 1000].map(|delay| {
-        let mut number = 0;
+    let outcomes = [None, Some(0), Some(10), Some(30), Some(1000)].map(|delay| {
+        let mut outcome = (false, 0);
         with_deployment(10, false, [old::PROGRAMS[0]; 3], async |deployment| {
             deployment.upgrade(0, Upgrade::Hold).await.unwrap();
             for at in 0..3 {
                 deployment.start(at, late::PROGRAMS[2]).await;
                 deployment.until_all_vote(at).await;
             }
-            deployment.upgrade(0, Upgrade::Release).await.unwrap();
-            deployment.world.sleep(Duration::from_millis(delay)).await;
-            deployment.place(0).await;
+            let is_early = deployment
+                .place_around_release(delay, late::has_field)
+                .await;
             let is_decided = async || {
                 let schema = deployment.schema(0).await;
                 schema.number == 1 || schema.to_string().contains("early value")
             };
             deployment.until_async("switched or held", is_decided).await;
-            assert_eq!(deployment.memos(0).await, 1, "after {delay} ms");
-            number = deployment.schema(0).await.number;
+            for at in 0..3 {
+                assert_eq!(deployment.memos(at).await, 1, "after {delay:?} ms");
+            }
+            outcome = (is_early, deployment.schema(0).await.number);
         });
-        number
+        outcome
     });
-    // The delays must lie on both sides of the switch.
-    assert_matches!(numbers, [0, .., 1]);
+    // The orders must lie before the count, between the count and the switch, and after the switch.
+    assert_matches!(outcomes, [(true, 0), (true, 1), .., (false, 1)]);
+}
+
+#[test]
+#[ignore = "long"]
+fn switch_without_early_values_does_not_rebuild_the_state() {
+    for order in [Upgrade::Release, Upgrade::Now] {
+        with_deployment(12, true, [old::PROGRAMS[0]; 3], async |deployment| {
+            deployment.upgrade(0, Upgrade::Hold).await.unwrap();
+            deployment.deploy(quiet::PROGRAMS[2]).await;
+            let addresses = || {
+                join_all((0..3).map(|at| {
+                    deployment.on(at, async |(network, _)| quiet::address(&network).await)
+                }))
+            };
+            let before = addresses().await;
+            deployment.upgrade(0, order).await.unwrap();
+            let is_switched = async || deployment.schema(0).await.number == 1;
+            deployment.until_async("switched", is_switched).await;
+            assert_eq!(addresses().await, before, "{order:?}");
+        });
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn early_field_on_an_observer_is_reset_by_the_switch() {
+    with_deployment(13, true, [old::PROGRAMS[0]; 3], async |deployment| {
+        deployment.world.require_equal_replicas();
+        deployment.upgrade(0, Upgrade::Hold).await.unwrap();
+        deployment.deploy(quiet::PROGRAMS[2]).await;
+        deployment.start(3, field::OBSERVER).await;
+        deployment.place(3).await;
+        assert!(deployment.memos(3).await > 0);
+        let is_counted = async || !deployment.schema(0).await.early.is_empty();
+        deployment.until_async("counted", is_counted).await;
+
+        deployment.upgrade(0, Upgrade::Release).await.unwrap();
+        let is_reset = async || deployment.memos(3).await == 0;
+        deployment.until_async("reset", is_reset).await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn early_field_that_one_member_stores_after_the_count_is_repaired() {
+    with_deployment(14, true, [old::PROGRAMS[0]; 3], async |deployment| {
+        // No seal has a digest of so many orders.
+        join_all((0..1200).map(|_| deployment.place(0))).await;
+        deployment.upgrade(0, Upgrade::Hold).await.unwrap();
+        deployment.deploy(quiet::PROGRAMS[2]).await;
+        // A member that has just restarted follows. Only this member fills the field.
+        deployment.start(2, field::PROGRAMS[2]).await;
+        deployment.until_all_vote(2).await;
+        assert!(
+            deployment
+                .place_around_release(Some(0), quiet::has_field)
+                .await
+        );
+
+        let explained = || deployment.node(2).0.explain().to_string();
+        let is_found = async || explained().contains("the states differ");
+        deployment.until_async("found", is_found).await;
+        assert_eq!(deployment.schema(0).await.number, 1);
+        assert_eq!(deployment.memos(2).await, 0);
+    });
 }
 
 #[test]
