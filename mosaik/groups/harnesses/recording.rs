@@ -194,6 +194,7 @@ mod tests {
             failures: vec![panics.remove(0).failure()],
             outcome: None,
             mark: None,
+            fired: Vec::new(),
         };
         let format = ENTRY_FORMAT;
         record.kind = Kind::Commands { format };

@@ -15,6 +15,7 @@ use mosaik_base::{
     rt::{self, fs},
 };
 use time::UtcDateTime;
+use tracing::debug;
 
 use super::{
     args::{GroupKey, NetworkName, Node, SurveyOptions, parse_charter},
@@ -37,6 +38,8 @@ use crate::{
 
 /// The pause before a follower asks again, after a failure or an answer without a quorum.
 const RETRY: Duration = Duration::from_secs(1);
+/// How often an interrupted transfer is requested again without progress, unless the command follows the log.
+const RESUME_ATTEMPTS: u32 = 5;
 /// The interval at which a follower syncs its file.
 const SYNC_EVERY: Duration = Duration::from_secs(1);
 
@@ -44,6 +47,7 @@ const EXAMPLES: &str = "\
 Examples:
   mosaik group log orders                    print the calls since the group's last snapshot
   mosaik group log orders --follow --json    also print later calls, as JSON
+  mosaik group log orders --method cancel    print only the calls of this command or timer
   mosaik group record orders orders.recording --follow
                                              keep a history that snapshots do not shorten
   mosaik group log --file orders.recording --from 4100 --to 4200
@@ -82,6 +86,9 @@ pub(super) struct Log {
     /// Print only the entries up to and including this index
     #[arg(long, value_name = "INDEX")]
     to: Option<u64>,
+    /// Print only the calls of this command, or the firings of this timer method; may be repeated
+    #[arg(long = "method", value_name = "NAME")]
+    methods: Vec<String>,
     /// Print one JSON object for each call
     #[arg(long)]
     json: bool,
@@ -213,6 +220,7 @@ async fn log(args: &Log, interrupt: &Interrupt) -> anyhow::Result<End> {
                 break;
             }
         }
+        printer.warn_of_unseen_methods();
         anyhow::Ok(())
     };
     let group = args.group.as_deref().context("name a group or a file")?;
@@ -233,6 +241,7 @@ fn print_file(path: &Path, printer: &mut Printer, interrupt: &Interrupt) -> anyh
         printer.print(part)?;
     }
     ensure!(printer.calls.is_some(), "it ends within its first snapshot");
+    printer.warn_of_unseen_methods();
     if reader.is_torn() {
         note("warning: the recording ends in an incomplete record, which is left out");
     }
@@ -257,6 +266,8 @@ async fn with_feed(
             source,
             at,
             stream: None,
+            asked_after: None,
+            attempts_left: 0,
             has_begun: false,
             warning: None,
         };
@@ -273,6 +284,10 @@ struct Feed<'a> {
     source: &'a LogSource,
     at: Option<PeerId>,
     stream: Option<LogStream>,
+    /// The position after which `stream` has begun.
+    asked_after: Option<Position>,
+    /// How often a transfer that has made progress may still fail.
+    attempts_left: u32,
     /// Whether a member has ever accepted the request. Until then, a failure is probably the operator's mistake.
     has_begun: bool,
     /// The last warning, which is not repeated while its cause lasts.
@@ -287,12 +302,19 @@ impl Feed<'_> {
             match self.receive(after).await {
                 Ok(None) if follows => {}
                 Ok(frame) => return Ok(frame),
+                // A member gives up a reader that takes nothing for a while, as behind a pager. That is no failure.
+                Err(error) if self.stream.is_some() && after != self.asked_after => {
+                    debug!(%error, "the log is requested again from the last entry");
+                    self.attempts_left = RESUME_ATTEMPTS;
+                }
                 Err(error) => {
                     let is_refused = matches!(
                         error.downcast_ref::<ExportError>(),
                         Some(ExportError::Refused(_))
                     );
-                    if !follows || !self.has_begun || is_refused {
+                    self.attempts_left = self.attempts_left.saturating_sub(1);
+                    let tries_again = (follows && self.has_begun) || self.attempts_left > 0;
+                    if !tries_again || is_refused {
                         let group = printable(self.group);
                         return Err(error.context(format!("cannot read the log of `{group}`")));
                     }
@@ -315,6 +337,7 @@ impl Feed<'_> {
         let stream = groups.read_log(self.group, self.at, self.source.key.get(), request);
         let stream = Box::pin(stream).await?;
         self.has_begun = true;
+        self.asked_after = after;
         match stream.is_current {
             true => self.warning = None,
             false => {
@@ -343,6 +366,10 @@ struct Printer {
     charter: Option<CharterId>,
     /// Whether each line names its charter, because there are several.
     shows_charter: bool,
+    /// The methods to print. It is empty if all are wanted.
+    methods: Vec<String>,
+    /// Those of `methods` that no entry so far has had.
+    unseen_methods: Vec<String>,
     is_json: bool,
     /// `None` before the first snapshot.
     calls: Option<Calls>,
@@ -359,6 +386,8 @@ impl Printer {
             is_range_unplaced: args.charter.is_none() && (args.from > 0 || args.to.is_some()),
             charter: None,
             shows_charter: false,
+            methods: args.methods.clone(),
+            unseen_methods: args.methods.clone(),
             is_json: args.json,
             calls: None,
             is_pipe_closed: false,
@@ -399,6 +428,19 @@ impl Printer {
         Ok(())
     }
 
+    /// Without this warning, a misspelled name would read as proof that nobody has called the method.
+    fn warn_of_unseen_methods(&self) {
+        if self.is_pipe_closed {
+            return;
+        }
+        for method in &self.unseen_methods {
+            let method = printable(method);
+            note(format_args!(
+                "warning: no entry that was read has a method named `{method}`; check its spelling"
+            ));
+        }
+    }
+
     fn print(&mut self, part: Part) -> anyhow::Result<()> {
         let is_charter_wanted = self
             .charter
@@ -410,7 +452,10 @@ impl Printer {
                 let names = names::known();
                 let mut out = Output::new();
                 let mut print = |mut call: Call| {
-                    if self.indexes.contains(&call.index) {
+                    self.unseen_methods.retain(|method| !call.may_run(method));
+                    let is_method_wanted = self.methods.is_empty()
+                        || self.methods.iter().any(|method| call.may_run(method));
+                    if is_method_wanted && self.indexes.contains(&call.index) {
                         if self.is_json || self.shows_charter {
                             call.charter = self.charter;
                         }

@@ -26,7 +26,7 @@ use crate::{
     message::result::SubmitError,
     proto::{
         log_id::LogId,
-        seal::{Failure, Mark, Outcome, Seal, SealedBy},
+        seal::{Failure, FiredTimer, Mark, Outcome, Seal, SealedBy},
     },
     raft::{Applied, Node, Role},
 };
@@ -146,6 +146,7 @@ impl Sealer {
             failures: Vec::new(),
             outcome: None,
             mark,
+            fired: Vec::new(),
         };
         let mut bytes = entry.encode().map_err(malformed)?;
         if !self.checker.is_drafted() {
@@ -158,8 +159,9 @@ impl Sealer {
         // Each round finds a failure in an item that had none, or at an earlier command of that item.
         loop {
             let failure = match self.run(&bytes, &seal.failures).await {
-                Ok((outcome, drafted)) => {
+                Ok((outcome, fired, drafted)) => {
                     seal.outcome = Some(outcome);
+                    seal.fired = fired;
                     let bytes = Entry::sealed(&bytes, &seal).map_err(malformed)?;
                     let drafted = Some(drafted);
                     return Ok(Sealed { bytes, drafted });
@@ -201,7 +203,7 @@ impl Sealer {
         &mut self,
         entry: &Bytes,
         failures: &[Failure],
-    ) -> Result<(Outcome, Drafted), DraftError> {
+    ) -> Result<(Outcome, Vec<FiredTimer>, Drafted), DraftError> {
         let mut draft = self.drafts.take();
         let after = draft.as_ref().and_then(Draft::last);
         let after = after
@@ -223,13 +225,14 @@ impl Sealer {
         };
         self.was_slow = took >= SLOW_RUN;
         match (ran, draft) {
-            (Ok((outcome, replies)), Some(draft)) => {
+            (Ok((outcome, replies)), Some(mut draft)) => {
+                let fired = draft.take_fired();
                 let drafted = Drafted {
                     after,
                     replies,
                     is_spoiled: self.drafts.put(draft, id),
                 };
-                Ok((outcome, drafted))
+                Ok((outcome, fired, drafted))
             }
             (Ok(_), None) => unreachable!("a lent draft comes back"),
             (Err(error), torn) => {

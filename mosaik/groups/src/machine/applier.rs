@@ -43,7 +43,7 @@ use crate::{
         journal::{Journal, SavedEvents},
         level::Level,
         log_id::LogId,
-        seal::{Behind, Cause, Failure, Typed},
+        seal::{Behind, Cause, Failure, FiredTimer, Typed},
         session::{Holder, Request, Verdict},
     },
     schema::Switch,
@@ -70,6 +70,8 @@ pub(crate) struct Applier {
     checks: Checks,
     /// The calls and timers of the last entry that are not run, because they are known to fail.
     failures: Vec<Failure>,
+    /// The timers that have run in the last entry with items.
+    fired: Vec<FiredTimer>,
     /// The last entry in which this replica has run a command or a timer.
     last_command: Option<u64>,
     /// The last entry that may have dropped cached results.
@@ -163,6 +165,7 @@ impl Applier {
             state: State::default(),
             checks: Checks::default(),
             failures: Vec::new(),
+            fired: Vec::new(),
             last_command: None,
             results_dropped_at: None,
             counted_timer: None,
@@ -236,6 +239,7 @@ impl Applier {
             self.results_dropped_at = self.state.commands.then_some(index);
         }
         self.state.imports.elapse(self.state.sessions.uptime());
+        self.fired.clear();
         answers.replies.reserve(entry.items.len());
         for (place, item) in (0..).zip(entry.items) {
             // A corrected reply exists only if the item repeats a request.
@@ -554,7 +558,10 @@ impl Applier {
         }
         match self.machine.fire(ctx, firing) {
             Ok(fired) => {
-                self.state.commands |= fired.count > 0;
+                self.state.commands |= !fired.timers.is_empty();
+                for (method, key) in fired.timers {
+                    self.fired.push(FiredTimer::new(place, method, key));
+                }
                 Ok(ItemReply::Applied(
                     fired.digest.to_le_bytes().as_slice().into(),
                 ))
@@ -701,6 +708,11 @@ impl Applier {
         let mut timers = self.machine.timers().unwrap_or_default();
         timers.next.take_if(|_| self.state.superseded.is_some());
         timers
+    }
+
+    /// Takes the timers that have run in the last entry.
+    pub(super) fn take_fired(&mut self) -> Vec<FiredTimer> {
+        std::mem::take(&mut self.fired)
     }
 
     pub(crate) fn timer_panics(&self) -> &(u32, TimerPanic) {

@@ -14,7 +14,7 @@ use super::{
 use crate::{
     proto::{
         log_id::LogId,
-        seal::{Failure, Outcome},
+        seal::{Failure, FiredTimer, Outcome},
     },
     snapshot::state_image::StateImage,
 };
@@ -61,6 +61,11 @@ impl Draft {
             Err(ApplyError::Fatal(fatal)) => Err(DraftError::Fatal(fatal)),
             Err(ApplyError::Behind(_)) => unreachable!("a draft compares itself with nothing"),
         }
+    }
+
+    /// Takes the timers that the last entry has run.
+    pub(crate) fn take_fired(&mut self) -> Vec<FiredTimer> {
+        self.0.take_fired()
     }
 
     /// Captures the draft for a snapshot, because no replica could reproduce its last entries.

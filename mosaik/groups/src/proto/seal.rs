@@ -12,6 +12,11 @@ use std::fmt;
 use mosaik_base::id::PeerId;
 use serde::{Deserialize, Serialize};
 
+use super::timers::AnyKey;
+
+/// The most bytes of a timer's key that a seal holds. A key has no limit of its own, but an entry has.
+const MAX_FIRED_KEY: usize = 128;
+
 /// The digests of the leader's run of an entry, which each replica has to match.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Seal {
@@ -21,6 +26,30 @@ pub(crate) struct Seal {
     /// `None` for a state whose commands are the library's own, which the leader does not run in advance.
     pub(crate) outcome: Option<Outcome>,
     pub(crate) mark: Option<Mark>,
+    /// The timers that have run, in their order. A replica finds them in its state, so this list serves only readers of the log.
+    pub(crate) fired: Vec<FiredTimer>,
+}
+
+/// A timer that has run in an entry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FiredTimer {
+    /// The position of the firing in its entry.
+    pub(crate) item: u32,
+    pub(crate) method: String,
+    /// A text of more than [`MAX_FIRED_KEY`] bytes is cut, and ends with `…`.
+    pub(crate) key: AnyKey,
+}
+
+impl FiredTimer {
+    pub(crate) fn new(item: u32, method: String, mut key: AnyKey) -> Self {
+        if let AnyKey::Text(text) = &key
+            && text.len() > MAX_FIRED_KEY
+        {
+            let start = &text[..text.floor_char_boundary(MAX_FIRED_KEY)];
+            key = AnyKey::Text(format!("{start}…").into());
+        }
+        Self { item, method, key }
+    }
 }
 
 /// The leader that has sealed an entry.

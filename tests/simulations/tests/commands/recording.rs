@@ -262,6 +262,90 @@ fn log_names_time_caller_and_arguments() {
     });
 }
 
+#[mosaik::group(name = "recorded auction")]
+#[derive(Default)]
+struct Auction {
+    rung: u32,
+}
+
+#[mosaik::group]
+impl Auction {
+    #[command]
+    fn plan(&mut self, ctx: &Ctx) {
+        Self::timers(ctx).close(-7).after(Duration::from_secs(1));
+        Self::timers(ctx).gong().after(Duration::from_secs(1));
+        let name = "€".repeat(1000);
+        Self::timers(ctx).remind(name).after(Duration::from_secs(5));
+    }
+
+    #[timer]
+    fn close(&mut self, _lot: i32) {
+        self.rung += 1;
+    }
+
+    #[timer]
+    fn gong(&mut self) {
+        self.rung += 1;
+    }
+
+    #[timer]
+    fn remind(&mut self, _name: String) {
+        self.rung += 1;
+    }
+}
+
+#[test]
+fn log_names_fired_timers_and_selects_methods() {
+    simulate(async {
+        let mut site = Site::new(World::new("recorded timers"));
+        let auction = Auction::join(&site.add_node(site.durable()).await);
+        within(auction.plan()).await.unwrap();
+        Wait::DEFAULT
+            .until_async(async || auction.read(|auction| auction.rung == 3).await.unwrap())
+            .await;
+        let check = async |methods: &[&str], expected: &[&str]| {
+            let mut args = vec!["group", "log", "recorded auction"];
+            args.extend(methods.iter().flat_map(|method| ["--method", *method]));
+            let (lines, _) = succeed(site.command(&args)).await;
+            let calls = lines.iter().map(|line| line.split("  ").nth(3).unwrap());
+            assert_eq!(Vec::from_iter(calls), expected, "{methods:?}");
+        };
+        let first = r#"(timers) [{"close":-7},{"gong":null}]"#;
+        let second = &format!(r#"(timers) [{{"remind":"{}…"}}]"#, "€".repeat(42));
+        check(&["gong"], &[first]).await;
+        check(&["(timers)"], &[first, second]).await;
+        check(&["plan", "remind"], &["plan {}", second]).await;
+
+        let misspelled = ["group", "log", "recorded auction", "--method", "plna"];
+        let (_, notes) = succeed(site.command(&misspelled)).await;
+        assert!(notes.contains("a method named `plna`"), "{notes}");
+    });
+}
+
+#[test]
+fn log_continues_after_its_reader_has_stalled() {
+    simulate(async {
+        let shop = Shop::open().await;
+        // The log exceeds the window of a stream, so the member is still sending when the reader stops.
+        let customer = "x".repeat(250_000);
+        for cents in 0..12 {
+            shop.charge(&customer, cents).await;
+        }
+        let mut log = shop.site.command(&["group", "log", "till"]);
+        let mut lines = Vec::from_iter(log.out.line().await);
+        log.host.pause();
+        lines.extend(log.out.so_far());
+        assert!(lines.len() < 12, "the log has ended before the stall");
+        simulation().sleep(Duration::from_secs(40)).await;
+        log.host.resume();
+
+        lines.extend(succeed(log).await.0);
+        let ends = lines.iter().map(|line| line.rsplit(':').next().unwrap());
+        let expected = Vec::from_iter((0..12).map(|cents| format!("{cents}}}")));
+        assert_eq!(Vec::from_iter(ends), expected);
+    });
+}
+
 #[test]
 fn followed_panic_is_marked_and_skipped_in_replay() {
     simulate(async {

@@ -101,6 +101,7 @@ fn sealed_entry() -> Vec<u8> {
         failures: Vec::new(),
         outcome: None,
         mark: None,
+        fired: Vec::new(),
     };
     let sealed = Entry::sealed(&empty_entry(), &seal).unwrap();
     assert_eq!(Entry::decode_sealed(&sealed).unwrap().1, Some(seal));

@@ -24,13 +24,13 @@ use super::{
 use crate::{
     machine::{
         Batch, Entry, Item, ItemReply, MAX_COMMANDS, Outputs, Step, entry::MAX_ITEMS, number,
-        state::State,
+        state::State, timers::key_text,
     },
     proto::{
         blob::Blob,
         founding::charter::CharterId,
         group_time::MAX_TIME,
-        seal::Failure,
+        seal::{Failure, FiredTimer},
         session::{Request, Sessions, Verdict},
     },
     schema::{GroupSchema, Role, SchemaState, Switch, TRANSACTION},
@@ -44,7 +44,7 @@ const SETTLED: &[u8] = &[0];
 /// Stands for the response to a request that may have been deferred. No real response is empty.
 const UNSETTLED: &[u8] = &[];
 
-/// One call in the log. The methods `(timers)`, `(import)` and `(switch)` stand for the other changes of a state.
+/// One call in the log. Methods in parentheses, such as `(timers)`, stand for the other changes of a state.
 #[derive(Clone, Debug)]
 pub struct Call {
     pub index: u64,
@@ -59,6 +59,8 @@ pub struct Call {
     pub caller: Option<PeerId>,
     pub method: String,
     pub arguments: JsonText,
+    /// For `(timers)`, the methods that have run or panicked.
+    timers: Vec<String>,
     /// Arguments without a schema have no known end, so their bytes include this many further calls.
     pub further_calls: u32,
     /// The message, if the call has panicked.
@@ -72,6 +74,13 @@ pub struct Call {
 }
 
 impl Call {
+    /// Whether this is a call of `method`, a firing of that timer method, or bytes that may hide a call of it.
+    pub fn may_run(&self, method: &str) -> bool {
+        self.method == method
+            || self.timers.iter().any(|timer| timer == method)
+            || self.further_calls > 0
+    }
+
     /// Returns the call as a JSON object. A transcript adds the `events`, and the `messages` for outboxes.
     pub fn to_json(&self, events: Vec<JsonText>, messages: Vec<JsonText>) -> JsonText {
         let caller = self.caller.map(|caller| caller.to_string());
@@ -182,6 +191,7 @@ impl Calls {
                 caller: None,
                 method: String::new(),
                 arguments: JsonText::object([]),
+                timers: Vec::new(),
                 further_calls: 0,
                 panic: None,
                 is_undone: false,
@@ -200,12 +210,36 @@ impl Calls {
                 call.panic = panic.map(|panic| {
                     // A record from before the seals has only the method.
                     let method = panic.timer.as_ref().unwrap_or(&panic.message);
+                    call.timers.push(method.clone());
                     format!("the timer `{method}`")
                 });
+                if item.is_firing()
+                    && let Some(fired) = logged.fired()
+                {
+                    self.name_timers(&mut call, fired);
+                }
                 visit(call)?;
             }
         }
         Ok(())
+    }
+
+    /// Lists the timers of a firing as its arguments, each as an object with its method and its key.
+    fn name_timers(&self, call: &mut Call, fired: Vec<FiredTimer>) {
+        // A switch can give a method another type of key, so the newest schema comes first.
+        let schemas = self.schemas.iter().rev();
+        let declared = Vec::from_iter(schemas.flat_map(|(_, schema)| schema.timers()));
+        let mut listed = Vec::new();
+        for FiredTimer { item, method, key } in fired {
+            if item == call.item {
+                let known = declared.iter().find(|known| known.name == method);
+                let key = known.and_then(|known| key_text(&known.key, &key));
+                let key = JsonText::of_serialized(key.unwrap_or_else(|| "null".into()));
+                listed.push(JsonText::object([(method.as_str(), key)]));
+                call.timers.push(method);
+            }
+        }
+        call.arguments = JsonText::array(listed);
     }
 
     /// Tracks an item without commands. Returns a name for the item if it can change the user's state.

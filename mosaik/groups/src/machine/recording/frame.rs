@@ -16,7 +16,7 @@ use crate::{
     proto::{
         founding::charter::CharterId,
         log_id::{LogId, MAX_INDEX},
-        seal::{Failure, Point},
+        seal::{Failure, FiredTimer, Point},
     },
     schema::GroupSchema,
     storage::{Kind, Record},
@@ -77,6 +77,13 @@ impl Logged {
         // The time is the first field of an entry.
         let (time, _) = wire::decode_first(&self.record.payload).ok()?;
         matches!(self.record.kind, Kind::Commands { .. }).then_some(time)
+    }
+
+    /// The timers that this entry has run. An entry without a seal doesn't say.
+    pub(super) fn fired(&self) -> Option<Vec<FiredTimer>> {
+        // The reader of the entry reports a malformed one.
+        let (_, seal) = Entry::decode_sealed(&self.record.payload).ok()?;
+        Some(seal?.fired)
     }
 
     /// The calls and timers of this entry that have failed.

@@ -198,6 +198,7 @@ impl<const BUILD: u8> Member<BUILD> {
             failures,
             outcome: Some(outcome),
             mark: None,
+            fired: Vec::new(),
         };
         let format = ENTRY_FORMAT;
         let payload = Entry::sealed(&entry, &seal).unwrap();

@@ -42,9 +42,10 @@ pub struct Firing {
 }
 
 /// The result of one firing.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Fired {
-    pub count: u32,
+    /// The method and the key of each timer that ran.
+    pub timers: Vec<(String, AnyKey)>,
     /// A digest of the timers that ran, which replicas compare.
     pub digest: u64,
 }
@@ -139,19 +140,20 @@ impl Scope {
         // The lock is free while a timer runs, because the timer may set others.
         let take_due = || self.timers().take_due(methods, now);
         let mut fired = Fired::default();
-        while fired.count < firing.most
-            && let Some((method, key)) = take_due()
-        {
+        for position in 0..firing.most {
+            let Some((method, key)) = take_due() else {
+                break;
+            };
             let is_fair = firing.is_fair;
             *lock(&self.running) = self.position(method).map(|method| Running {
                 method,
                 now,
                 is_fair,
             });
-            run(fired.count, method, &key)?;
-            fired.count += 1;
+            run(position, method, &key)?;
             // Numbers and strings always have a digest.
             fired.digest = wire::digest(&(fired.digest, method, &key), &[]).unwrap_or_default();
+            fired.timers.push((method.into(), key));
         }
         if firing.drops_next {
             take_due();

@@ -258,6 +258,7 @@ fn sealed(mut proposal: Proposal, failures: Vec<Failure>, outcome: Option<Outcom
         failures,
         outcome,
         mark: None,
+        fired: Vec::new(),
     };
     proposal.bytes = Entry::sealed(&proposal.bytes, &seal).unwrap();
     proposal
