@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use mosaik_base::{
     id::{PeerAddr, PeerId},
-    rt::watch,
+    rt::{self, watch},
 };
 
 #[cfg(any(test, feature = "sim"))]
@@ -17,6 +17,10 @@ use super::{Alpn, CloseCode, LinkError, iroh};
 const MAX_REASON: usize = 256;
 /// After a reset, a live peer acknowledges a probe within this time and three round trips.
 const PROBE_AFTER_RESET: Duration = Duration::from_millis(100);
+/// How often [`Connection::falls_silent`] looks whether a packet has arrived.
+const SILENCE_CHECK: Duration = Duration::from_millis(250);
+/// A peer is silent if it has not acknowledged a probe within this time and three round trips.
+const PROBE_AFTER_SILENCE: Duration = Duration::from_millis(200);
 
 /// A mutually authenticated connection.
 ///
@@ -194,6 +198,24 @@ impl Connection {
             let is_alive = self.answers(limit).await && self.answers(limit).await;
             if !is_alive && self.is_open() {
                 return;
+            }
+        }
+    }
+
+    /// Completes within about 0.7 s after the peer has stopped answering, seconds before the connection times out.
+    ///
+    /// A quiet connection is probed twice a second, however many callers wait. A lossy link or a busy peer can look
+    /// silent too, so the caller should try another peer without giving this one up.
+    pub async fn falls_silent(&self) {
+        let mut seen = self.activity();
+        loop {
+            rt::sleep(SILENCE_CHECK).await;
+            let before = std::mem::replace(&mut seen, self.activity());
+            if before == seen {
+                let limit = PROBE_AFTER_SILENCE + 3 * self.rtt().unwrap_or_default();
+                if !self.answers(limit).await {
+                    return;
+                }
             }
         }
     }

@@ -8,6 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use mosaik_base::{
     id::{GroupId, PeerId},
     wire,
@@ -96,6 +97,17 @@ impl Groups {
 }
 
 impl Line {
+    /// Completes when the member's node stops answering. A member on this node never does.
+    pub(crate) fn silence(&self) -> BoxFuture<'static, ()> {
+        match self {
+            Self::Local(_) => Box::pin(std::future::pending()),
+            Self::Remote(frames) => {
+                let connection = frames.peer.connection.clone();
+                Box::pin(async move { connection.falls_silent().await })
+            }
+        }
+    }
+
     /// Not cancel-safe.
     pub(crate) async fn ask(&mut self, request: Bytes) -> Result<Bytes, AskError> {
         let answer = match self {
@@ -183,7 +195,7 @@ pub(crate) struct Frames {
     tx: SendHalf,
     rx: LinkReceiver<()>,
     /// Keeps the connection open.
-    _connection: PeerConnection,
+    peer: PeerConnection,
 }
 
 impl Frames {
@@ -192,7 +204,7 @@ impl Frames {
         Self {
             tx: tx.into_half(),
             rx,
-            _connection: conn,
+            peer: conn,
         }
     }
 

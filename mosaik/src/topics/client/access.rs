@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use mosaik_base::{
     compact::Order as _,
     id::PeerId,
@@ -111,6 +112,11 @@ impl Access {
 pub(crate) struct Host(Line);
 
 impl Host {
+    /// Completes when the member's node stops answering.
+    pub(super) fn silence(&self) -> BoxFuture<'static, ()> {
+        self.0.silence()
+    }
+
     pub(crate) async fn ask<T: DeserializeOwned>(
         &mut self,
         request: &Request,

@@ -1,6 +1,7 @@
 //! Appends and reads encoded messages, on any node.
 
 pub(super) mod access;
+mod attempts;
 pub(super) mod batcher;
 pub(super) mod codec;
 pub(super) mod cursor;

@@ -5,10 +5,16 @@ use std::{
     time::Duration,
 };
 
-use mosaik_base::rt::{self, lock};
+use mosaik_base::{
+    id::PeerId,
+    rt::{self, lock},
+};
 use tracing::{debug, warn};
 
-use super::access::{Access, Host, RETRY, insist, newest_layout};
+use super::{
+    access::{Access, Host, RETRY, insist, newest_layout},
+    attempts::{Attempts, Overdue, Progress},
+};
 use crate::{
     groups::GroupError,
     topics::{
@@ -32,7 +38,8 @@ pub(crate) struct Reader {
     pub(crate) read: Read,
     /// Why the last attempt has failed.
     pub(crate) obstacle: Arc<Mutex<Option<String>>>,
-    host: Option<Host>,
+    /// The member to ask first.
+    host: Option<(PeerId, Host)>,
 }
 
 impl Reader {
@@ -153,10 +160,13 @@ impl Reader {
         let began = rt::now();
         let mut has_warned = false;
         let mut declined_at = None;
+        let mut attempts = Attempts::default();
+        let mut failure = None;
         loop {
             self.access.check_open()?;
-            let result = Box::pin(self.ask_any()).await;
+            let result = Box::pin(self.ask_any(&mut attempts, failure.take())).await;
             *lock(&self.obstacle) = result.as_ref().err().map(Failure::to_string);
+            let mut pause = Duration::ZERO;
             match result {
                 Ok(page) => return Ok(page),
                 Err(Failure::Read(error)) => {
@@ -167,7 +177,7 @@ impl Reader {
                     }
                     if matches!(error, ReadError::Refused(_)) {
                         retry.reset();
-                        rt::sleep(REFUSED_PAUSE).await;
+                        pause = REFUSED_PAUSE;
                     }
                 }
                 Err(Failure::Unavailable(why)) => {
@@ -176,12 +186,20 @@ impl Reader {
                     }
                 }
             }
-            rt::sleep(retry.delay()).await;
+            // The overdue attempts continue during the pause.
+            let paused: Overdue = Box::pin(rt::sleep(pause + retry.delay()));
+            if let Some(result) = self.wait(&mut attempts, None, paused, &mut failure).await {
+                return result;
+            }
         }
     }
 
-    /// Asks the last member again, and then each member once.
-    async fn ask_any(&mut self) -> Result<Page, Failure> {
+    /// Asks the last member again, and then each member once. `failure` is that of an attempt which has ended since the last round.
+    async fn ask_any(
+        &mut self,
+        attempts: &mut Attempts,
+        mut failure: Option<Failure>,
+    ) -> Result<Page, Failure> {
         // No member has the default, so a reader waits until its client has chosen a charter.
         self.read.charter = Some(
             self.access
@@ -189,29 +207,65 @@ impl Reader {
                 .or(self.read.charter)
                 .unwrap_or_default(),
         );
-        let request = Request::Read(self.read.clone());
-        let mut failure = Failure::unavailable("no node is known to store the topic");
         let mut peers = None;
         loop {
-            let host = match self.host.take() {
-                Some(host) => Ok(host),
-                None => match peers
-                    .get_or_insert_with(|| self.access.hosts().into_iter())
-                    .next()
-                {
-                    Some(peer) => self.access.dial(peer).await,
-                    None => return Err(failure),
-                },
+            let (awaited, overdue) = if let Some((peer, host)) = self.host.take() {
+                let request = Request::Read(self.read.clone());
+                (Some(peer), attempts.ask(peer, host, request))
+            } else if let Some(peer) = peers
+                .get_or_insert_with(|| self.access.hosts().into_iter())
+                .find(|peer| !attempts.includes(peer))
+            {
+                (Some(peer), attempts.dial(self.access.clone(), peer))
+            } else if failure.is_none() && !attempts.is_empty() {
+                // All members are overdue, so there is nobody to ask again.
+                (None, Box::pin(std::future::pending()) as Overdue)
+            } else {
+                break;
             };
-            let answer = match host {
-                Ok(mut host) => host.ask(&request).await.inspect(|_| self.host = Some(host)),
-                Err(failure) => Err(failure),
+            if let Some(result) = self.wait(attempts, awaited, overdue, &mut failure).await {
+                return result.map_err(Failure::Read);
+            }
+        }
+        Err(match failure {
+            // The silent member may have the segment that the others lack.
+            Some(Failure::Read(_)) if attempts.is_asking() => {
+                Failure::unavailable("a member has not answered yet")
+            }
+            Some(failure) => failure,
+            None => Failure::unavailable("no node is known to store the topic"),
+        })
+    }
+
+    /// Runs the attempts until that of the `awaited` member ends or is overdue. Without such a member, any attempt counts.
+    ///
+    /// Returns a page, or an error that all members would report. Any other error goes to `failure`.
+    async fn wait(
+        &mut self,
+        attempts: &mut Attempts,
+        awaited: Option<PeerId>,
+        mut overdue: Overdue,
+        failure: &mut Option<Failure>,
+    ) -> Option<Result<Page, ReadError>> {
+        loop {
+            let (peer, result) = tokio::select! {
+                biased;
+                Some(ended) = attempts.next() => ended,
+                () = &mut overdue => return None,
             };
-            match answer {
-                Err(Failure::Read(error)) if is_of_one_member(&error) => failure = error.into(),
-                Err(Failure::Unavailable(_)) if matches!(failure, Failure::Read(_)) => {}
-                Err(unavailable @ Failure::Unavailable(_)) => failure = unavailable,
-                answer => return answer,
+            match result {
+                Ok(Progress::Connected(host)) => self.host = Some((peer, host)),
+                Ok(Progress::Answered(host, page)) => {
+                    self.host = Some((peer, host));
+                    return Some(Ok(page));
+                }
+                Err(Failure::Read(error)) if !is_of_one_member(&error) => return Some(Err(error)),
+                // A member that declines says more than one that cannot be reached.
+                Err(Failure::Unavailable(_)) if matches!(failure, Some(Failure::Read(_))) => {}
+                Err(latest) => *failure = Some(latest),
+            }
+            if awaited.is_none_or(|awaited| awaited == peer) {
+                return None;
             }
         }
     }

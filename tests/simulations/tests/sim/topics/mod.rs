@@ -3,6 +3,7 @@
 mod campaign;
 mod deployment;
 mod disks;
+mod failover;
 mod health;
 mod idle;
 mod jobs;
