@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use indicatif::HumanBytes;
 use mosaik_base::{
     compact::VecMap,
     id::PeerId,
@@ -75,9 +76,7 @@ impl Viewer {
         let rows: Vec<_> = live
             .chain(self.gone_rows(&survey, &vanished, &groups))
             .collect();
-        let columns = groups.iter().map(|(name, group)| {
-            json!({ "name": name, "is_online": group.is_online, "spare": group.spare, "keys": group.keys })
-        });
+        let columns = groups.values().map(|group| column(group, &survey));
         serde_json::to_vec(&json!({
             "at": at,
             // The network's name can be its only secret, so the page shows the short id.
@@ -145,7 +144,7 @@ impl Viewer {
         json!({
             "name": node.name,
             "peer": node.peer.to_string(),
-            "software": node.software,
+            "about": self.about(node),
             "state": node_state(node, problems),
             "answered_at": self.roster.answered_at(node.peer),
             "cells": cells.collect::<Vec<_>>(),
@@ -169,6 +168,7 @@ impl Viewer {
             json!({
                 "name": node.map_or_else(|| self.tracker.name_of(peer), |node| node.name.clone()),
                 "peer": peer.to_string(),
+                "about": node.map(|node| self.about(node)),
                 "state": "gone",
                 "answered_at": self.roster.answered_at(peer),
                 "cells": groups.values().map(|group| cell(peer, None, group)).collect::<Vec<_>>(),
@@ -177,6 +177,42 @@ impl Viewer {
         };
         gone.into_iter().map(row).collect()
     }
+
+    /// The facts that the page shows once a node is selected.
+    fn about(&self, node: &Node) -> Value {
+        let status = node.status.as_ref();
+        let readings = self.tracker.readings(node);
+        let handles = readings.iter().map(|((verb, name), reading)| {
+            json!({ "verb": verb, "kind": verb.kind(), "name": name, "rate": reading.rate, "lag": reading.lag })
+        });
+        json!({
+            "program": self.tracker.known(node.peer).map(|known| &known.program),
+            "software": node.software,
+            "zone": status.map(|status| &status.zone),
+            "tags": status.map(|status| &status.tags),
+            "uptime_ms": status.map(|status| status.uptime_ms),
+            "handles": handles.collect::<Vec<_>>(),
+        })
+    }
+}
+
+/// A group as its best informed member sees it.
+fn column(group: &Group, survey: &Survey) -> Value {
+    let voters = group.voters.iter().map(|voter| voter.peer.to_string());
+    json!({
+        "name": group.name,
+        "is_online": group.is_online,
+        "spare": group.spare,
+        "keys": group.keys,
+        "leader": survey.leader_of(group).map(|peer| peer.to_string()),
+        "term": group.term,
+        "voters": voters.collect::<Vec<_>>(),
+        "committed": group.committed,
+        "is_durable": group.is_durable,
+        "log": HumanBytes(group.log_bytes).to_string(),
+        "snapshot": HumanBytes(group.snapshot_bytes).to_string(),
+        "topic": group.topic.as_ref().map(|topic| &topic.name),
+    })
 }
 
 /// A survey's names are unique only among its own nodes. Adds the id to each later node whose name is taken.
@@ -339,6 +375,20 @@ mod tests {
         assert_eq!(view["nodes"][2]["cells"][0]["role"], "joining");
         let view = render(&mut Viewer::default(), [sick(2)]);
         assert_eq!(view["nodes"][0]["cells"][0]["role"], "offline");
+    }
+
+    #[test]
+    fn details_name_leader_voters_and_handles() {
+        let member =
+            |number| samples::node(number, |status| status.groups.push(samples::bank(number)));
+        let view = render(&mut Viewer::default(), [member(1), member(2)]);
+        let peers = [1, 2, 3].map(|number| samples::peer(number).to_string());
+        assert_eq!(view["groups"][0]["leader"], peers[0]);
+        assert_eq!(view["groups"][0]["voters"], json!(peers));
+        let about = &view["nodes"][0]["about"];
+        assert_eq!(about["program"], "sample");
+        assert_eq!(about["handles"][0]["kind"], "group");
+        assert_eq!(about["handles"][0]["name"], "bank");
     }
 
     #[test]

@@ -21,16 +21,24 @@ use crate::terminal::{Mosaik, World};
 const MARKUP: &str = r#"<img src=x>"];\N&lt;`%%"#;
 
 #[mosaik::group(name = "tally", founders = 3)]
-#[derive(Debug, Default)]
-struct Tally(u64);
+#[derive(Default)]
+struct Tally {
+    count: u64,
+    #[outbox(topic)]
+    counts: Outbox<Count>,
+}
 
 #[mosaik::group]
 impl Tally {
     #[command]
-    fn add(&mut self) {
-        self.0 += 1;
+    fn add(&mut self, ctx: &Ctx) {
+        self.count += 1;
+        self.counts.send(ctx, Count(self.count));
     }
 }
+
+#[mosaik::stream(name = "counts", retain = "1h", retain_bytes = "1MiB", founders = 3, join = tag("tally"))]
+struct Count(u64);
 
 /// A node on a runtime of its own, so that it can die without a farewell.
 struct Host {
@@ -40,9 +48,12 @@ struct Host {
 
 impl Host {
     fn start(world: &World, name: &str, first: Option<&Host>) -> Self {
+        Self::build(loopback(&world.network).name(name), first)
+    }
+
+    fn build(builder: Builder, first: Option<&Host>) -> Self {
         let mut runtime = runtime::Builder::new_multi_thread();
         let runtime = runtime.worker_threads(1).enable_all().build().unwrap();
-        let builder = loopback(&world.network).name(name);
         let builder = builder.bootstrap(first.map(|host| host.network.local().addr()));
         let network = runtime.block_on(within(builder.build())).unwrap();
         Self { network, runtime }
@@ -143,15 +154,25 @@ const COLLISIONS: &str = "
     return parts.filter(([it, a]) => parts.some(([other, b]) => other !== it && meet(a, b))
         || it.matches('.frame') && points.some(point => meet(a, point))).map(([it]) => it.parentNode.textContent);";
 
+#[track_caller]
+fn select(page: &mut Browser, selector: &str, text: &str) {
+    page.focus(selector, text);
+    page.press_space();
+    page.expect("[aria-pressed=true]:focus", &[text]);
+}
+
 #[test]
 #[ignore = "needs Chromium"]
 fn open_page_shows_faults_as_they_happen() {
     let world = World::new("page");
     let feed = Host::start(&world, "feed", None);
+    let disks = tempfile::tempdir().unwrap();
     let mut members = Vec::from([1, 2, 3].map(|n| {
-        let host = Host::start(&world, &format!("member-{n}"), Some(&feed));
+        let name = format!("member-{n}");
+        let builder = loopback(&world.network).name(&name).tags(["tally"]);
+        let host = Host::build(builder.data_dir(disks.path().join(&name)), Some(&feed));
         let tally = host.runtime.block_on(async { Tally::join(&host.network) });
-        (format!("member-{n}"), tally, host)
+        (name, tally, host)
     }));
     let reader = Host::start(&world, "<b id=bold>\"", Some(&feed));
     for topic in ["prices", MARKUP] {
@@ -165,6 +186,10 @@ fn open_page_shows_faults_as_they_happen() {
         members[0].1.when().online().voters(3).await
     }));
 
+    feed.runtime
+        .block_on(within(async { members[0].1.add().await }))
+        .unwrap();
+
     let mut ui = feed.command(&world, &["ui"]);
     let mut page = Browser::open(&ui.out.line().expect("an address"));
     page.expect(".box.node", &["member", "3 nodes"]);
@@ -173,11 +198,21 @@ fn open_page_shows_faults_as_they_happen() {
     page.expect("#verdict", &["No problems"]);
     page.expect("#nodes th", &["<b id=bold>\""]);
     page.expect(".box.topic", &[MARKUP]);
+    page.expect("#stored tr", &["counts", "ok"]);
+    page.expect("#outboxes tr", &["tally.counts", "ok"]);
+    select(&mut page, "#stored button", "counts");
+    page.expect("#details", &["Leader", "Durable topic", "on disk"]);
+    select(&mut page, ".box.topic", MARKUP);
+    page.expect("#details", &[MARKUP, "feed", "produces"]);
+    select(&mut page, "#nodes button", "<b id=bold>");
+    page.expect("#details", &["<b id=bold>\"", "Uptime", MARKUP]);
     assert_eq!(
-        page.run("return document.querySelectorAll('main img, #bold').length"),
+        page.run("return document.querySelectorAll('main img, aside img, #bold').length"),
         0
     );
 
+    // The nodes that join and leave from here on move the selected box or row.
+    select(&mut page, ".box.node", "3 nodes");
     let desk = Host::start(&world, "desk", Some(&feed));
     let _mistyped = desk.subscribe("prizes");
     page.expect("#timeline li", &["joined"]);
@@ -189,10 +224,16 @@ fn open_page_shows_faults_as_they_happen() {
     page.expect(".edge.risk", &["archiver", "lag", "holds back"]);
     page.expect(".problem", &["topic prices", "archiver"]);
 
+    page.expect(".box.chosen:focus", &["member", "3 nodes"]);
+    page.expect("#details", &["member-1", "member-2", "member-3"]);
+
+    select(&mut page, "#nodes button", "meter");
     archiver
         .runtime
         .block_on(within(archiver.network.shutdown()));
     page.expect("#timeline li", &["archiver left"]);
+    page.expect("#nodes [aria-pressed=true]:focus", &["meter"]);
+    select(&mut page, "#nodes button", "tally");
 
     page.expect("#nodes tr", &["member-", "leader", "yes"]);
     let leader = |members: &[(String, TallyGroup, Host)]| {
@@ -209,7 +250,21 @@ fn open_page_shows_faults_as_they_happen() {
     page.expect("#nodes tr", &["leader", "needs this node for its quorum"]);
     let (successor, ..) = &members[leader(&members)];
     page.expect("#timeline li", &[&format!("{successor} leads group tally")]);
+    page.expect("#details dl div", &["Leader", successor]);
+    page.expect("#details dl div", &["Voters", &killed, successor]);
+    page.expect("#details", &["Lag", "tally.counts"]);
     assert_eq!(page.run(COLLISIONS), json!([]));
+
+    page.expect(
+        ".problem.fault",
+        &["node meter", "vanished", "last answer at"],
+    );
+    page.expect("#nodes tr", &["meter", "gone", "last answer at"]);
+    page.expect(".box.topic.fault", &["readings", "producers silent"]);
+    page.expect("#totals", &["7 nodes", "2 down"]);
+
+    page.focus("#problems button", "more");
+    page.press_space();
 
     let _entered = desk.runtime.enter();
     let _serving = desk
@@ -228,14 +283,17 @@ fn open_page_shows_faults_as_they_happen() {
     });
     page.expect("#methods tr", &["stuck.call", "desk", "fault", "timed out"]);
     page.expect(".problem.fault", &["service stuck", "at server desk"]);
+    select(&mut page, "#methods button", "stuck.call");
+    page.expect("#details", &["stuck.call", "timed out", "calls it"]);
 
-    page.expect(
-        ".problem.fault",
-        &["node meter", "vanished", "last answer at"],
+    page.resize(400);
+    page.expect("#zoom:not([hidden])", &["Fit"]);
+    let label = page.run("return 11 * document.querySelector('.edge text').getScreenCTM().a");
+    assert!(label.as_f64().unwrap() >= 10.0, "{label} pixels");
+    assert_eq!(
+        page.run("return document.documentElement.scrollWidth <= innerWidth"),
+        true
     );
-    page.expect("#nodes tr", &["meter", "gone", "last answer at"]);
-    page.expect(".box.topic.fault", &["readings", "producers silent"]);
-    page.expect("#totals", &["7 nodes", "2 down"]);
 
     ui.kill();
     page.expect("#gone:not([hidden])", &["does not answer"]);

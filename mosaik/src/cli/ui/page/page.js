@@ -4,10 +4,8 @@ const INTERVAL_MS = 1000;
 const TIMEOUT_MS = 5000;
 // The number of problems that show before a click on "more".
 const FIRST_PROBLEMS = 4;
-// The flow scrolls sideways if it would have to shrink below the first scale.
-const [MIN_SCALE, MAX_SCALE] = [0.55, 1.15];
-// Below this scale, a button offers the full size.
-const SMALL_SCALE = 0.85;
+// The first scale keeps the smallest labels at ten pixels. A wider flow scrolls sideways, unless the user asks to fit it.
+const [MIN_SCALE, MAX_SCALE] = [0.91, 1.15];
 const MARGIN = 14;
 const MAX_TILES = 10;
 // Half of the straight part of an edge at a label.
@@ -31,10 +29,14 @@ const ICONS = {
 };
 
 let view = null;
-// The key of the box that the user has clicked.
+let nodesByPeer = new Map();
+// The key of the selected item, and the last name that the item had.
 let chosen = null;
+let chosenName = "";
+// Returns the focus to the box or the button that has made the selection.
+let refocusChooser = null;
 let showsAllProblems = false;
-let isEnlarged = false;
+let isFitted = false;
 
 // Elements
 
@@ -85,6 +87,14 @@ const clock = (ms) => new Date(ms).toLocaleTimeString([], { hourCycle: "h23" });
 const isTrouble = (state) => STATES.indexOf(state) >= STATES.indexOf("risk");
 const isDown = (node) => node.state === "silent" || node.state === "gone";
 const lastAnswer = (at) => at && `last answer at ${clock(at)}`;
+const number = (value) => value?.toLocaleString("en", { maximumFractionDigits: value < 10 ? 1 : 0 });
+const nodeOf = (peer) => nodesByPeer.get(peer);
+
+// A key identifies an item in all views. Its kind is "program", "node", "topic", "service", "group" or "method".
+const keyFor = (kind, id) => JSON.stringify([kind, id]);
+const selectable = (key) => ({ "data-key": key, "aria-pressed": key === chosen });
+// Several rows can select the same item, so `row` tells their buttons apart.
+const chooser = (key, text, row = "") => html("button", { ...selectable(key), "data-row": row }, text);
 
 // The header and the problems
 
@@ -109,18 +119,23 @@ function drawHeader() {
   );
 }
 
+function drawProblem({ severity, subject, cause, remedy, code, nodes, answered_at }) {
+  const reporters = nodes.filter((name) => name !== subject.name || subject.kind !== "node");
+  const seen = reporters.length ? ` · on ${some(reporters)}` : "";
+  const since = answered_at && `; ${lastAnswer(answered_at)}`;
+  const text = [subject.kind, subject.name && " ", html("b", {}, subject.name), ": ", prose(cause), since, " "];
+  const advice = html("small", {}, "→ ", prose(remedy), seen, ` [${code}]`);
+  return html("div", { class: `problem ${severity}` }, marked("", severity, severity), html("p", {}, text, advice));
+}
+
 function drawProblems() {
-  const row = ({ severity, subject, cause, remedy, code, nodes, answered_at }) => {
-    const reporters = nodes.filter((name) => name !== subject.name || subject.kind !== "node");
-    const seen = reporters.length ? ` · on ${some(reporters)}` : "";
-    const text = [subject.kind, subject.name && " ", html("b", {}, subject.name), ": ", prose(cause), answered_at && `; ${lastAnswer(answered_at)}`, " "];
-    const advice = html("small", {}, "→ ", prose(remedy), seen, ` [${code}]`);
-    return html("div", { class: `problem ${severity}` }, marked("", severity, severity), html("p", {}, text, advice));
-  };
-  const more = view.problems.length - FIRST_PROBLEMS;
+  // A silent node is the likely cause of the other problems, so they must not push it out of sight.
+  const isSilence = (problem) => problem.code === "node_silent";
+  const problems = view.problems.toSorted((a, b) => isSilence(b) - isSilence(a));
+  const more = problems.length - FIRST_PROBLEMS;
   patch(
     byId("problems"),
-    view.problems.slice(0, showsAllProblems ? Infinity : FIRST_PROBLEMS).map(row),
+    problems.slice(0, showsAllProblems ? Infinity : FIRST_PROBLEMS).map(drawProblem),
     more > 0 && html("button", {}, showsAllProblems ? "Show fewer" : `Show ${more} more`),
   );
 }
@@ -129,7 +144,21 @@ function drawProblems() {
 
 const ruler = document.createElement("canvas").getContext("2d");
 const FONTS = getComputedStyle(document.body).fontFamily;
-const keyOf = (box) => JSON.stringify([box.kind, box.name, box.nodes.map((node) => node.peer).sort()[0]]);
+
+// The name and the place of a program's box change with its nodes. Its executable and its handles don't.
+function keyOf(box) {
+  if (box.kind !== "node") return keyFor(box.kind, box.name);
+  const { program, handles } = nodeOf(box.nodes[0].peer).about;
+  return keyFor("program", [program, handles.map(({ verb, name }) => [verb, name])]);
+}
+
+// The index of the box that holds the selected item, or -1.
+function chosenBox() {
+  if (!chosen) return -1;
+  const [kind, id] = JSON.parse(chosen);
+  const key = kind === "method" ? keyFor("service", ownerOf(id)) : chosen;
+  return view.flow.boxes.findIndex((box) => (kind === "node" ? box.nodes.some((node) => node.peer === id) : keyOf(box) === key));
+}
 
 function measure(text, font) {
   ruler.font = `${font} ${FONTS}`;
@@ -144,10 +173,10 @@ function line(text, font, room, attributes) {
 
 function drawFlow() {
   const { flow, layout } = view;
-  const selected = flow.boxes.findIndex((box) => keyOf(box) === chosen);
+  const selected = chosenBox();
   const touches = (edge) => edge.from === selected || edge.to === selected;
-  drawDetails(flow.boxes[selected], flow.edges.filter(touches));
   if (!layout?.boxes.length) {
+    byId("zoom").hidden = true;
     const text = layout
       ? `No node answers.${view.last_seen ? ` The last node was seen at ${clock(view.last_seen)}.` : ""}`
       : "This flow is too large for the page. `mosaik graph` prints all of it.";
@@ -169,10 +198,10 @@ function drawFlow() {
     return [start, Math.max(...parts.map((it) => it[centre] + it[size] / 2)) + MARGIN - start];
   };
   const [[left, width], [top, height]] = [span("x", "width"), span("y", "height")];
-  const fitted = Math.min(MAX_SCALE, Math.max(MIN_SCALE, (byId("flow").clientWidth - 21) / width));
-  const scale = isEnlarged ? Math.max(1, fitted) : fitted;
-  byId("zoom").hidden = fitted >= SMALL_SCALE;
-  byId("zoom").textContent = isEnlarged ? "Fit" : "Enlarge";
+  const fitted = Math.min(MAX_SCALE, (byId("flow").clientWidth - 21) / width);
+  const scale = isFitted ? fitted : Math.max(MIN_SCALE, fitted);
+  byId("zoom").hidden = fitted >= MIN_SCALE;
+  byId("zoom").textContent = isFitted ? "Enlarge" : "Fit to window";
   const frame = { viewBox: `${left} ${top} ${width} ${height}`, width: width * scale, height: height * scale };
   patch(byId("flow"), svg("svg", frame, edges.map((it) => it.wire), edges.map((it) => it.label), boxes));
 }
@@ -247,7 +276,7 @@ function describe(edge) {
   const program = ends.find((box) => box.kind === "node");
   const facts = edge.missing ? edge.missing.cause : edge.label.join(", ");
   const culprits = edge.holding_back.length ? ` (${some(edge.holding_back)})` : "";
-  return `\`${program.name}\` ${edge.verb === "works" ? "takes jobs from" : edge.verb} \`${edge.name}\`${facts && ": "}${facts}${culprits}`;
+  return `\`${program.name}\` ${verbOf(edge)} \`${edge.name}\`${facts && ": "}${facts}${culprits}`;
 }
 
 function drawBox(box, { x, y, width, height, lines }, emphasis) {
@@ -268,7 +297,7 @@ function drawBox(box, { x, y, width, height, lines }, emphasis) {
   const classes = `box ${box.kind} ${isTrouble(box.state) ? box.state : ""} ${emphasis}`;
   return svg(
     "g",
-    { class: classes, transform: at(x - width / 2, y - height / 2), tabindex: 0, role: "button", "data-key": keyOf(box) },
+    { class: classes, transform: at(x - width / 2, y - height / 2), tabindex: 0, role: "button", ...selectable(keyOf(box)) },
     svg("rect", { class: "frame", width, height, rx: radius }),
     !isProgram && svg("g", { transform: at(12, height / 2 - 7) }, shapes(box.kind)),
     lines.map((text, index) => line(text, "600 13px", width - left - 8, { class: "name", x: left, y: 22 + 16 * index })),
@@ -279,25 +308,26 @@ function drawBox(box, { x, y, width, height, lines }, emphasis) {
   );
 }
 
-// Lists the nodes and edges of the chosen box. Otherwise it lists the missing edges whose cause no problem gives.
-function drawDetails(box, edges) {
+// Lists the missing edges whose cause no problem gives.
+function drawMissing() {
   const isReported = (edge) => edge.verb === "sends" ? edge.state === "fault" : view.problems.some((problem) => problem.subject.name === edge.name);
-  const listed = box ? edges : view.flow.edges.filter((edge) => edge.missing && !isReported(edge));
-  const names = box?.nodes.map(({ name, state }) => (state === "ok" ? name : `${name} (${state})`));
-  patch(
-    byId("details"),
-    names?.length > 0 && html("li", {}, html("b", {}, box.name), ` runs on ${names.join(", ")}`),
-    listed.map((edge) => html("li", {}, prose(describe(edge)))),
-  );
+  const listed = view.flow.edges.filter((edge) => edge.missing && !isReported(edge));
+  patch(byId("missing"), listed.map((edge) => html("li", {}, prose(describe(edge)))));
 }
 
 // The tables and the timeline
 
+// The state of a group, and the words for it.
+function healthOf({ is_online, spare, keys }) {
+  if (!is_online) return ["fault", keys?.offline ? `${counted(keys.offline, "key")} offline` : "offline"];
+  if (spare === 0) return ["risk", "no voter to spare"];
+  return ["ok", spare === null ? "online" : `${counted(spare, "voter")} to spare`];
+}
+
 function drawNodes() {
-  const column = ({ name, is_online, spare, keys }) => {
-    const failures = spare === null ? "online" : spare ? `${counted(spare, "voter")} to spare` : "no voter to spare";
-    const state = is_online ? (spare === 0 ? "risk" : "") : "fault";
-    return html("th", {}, html("span", {}, name), html("small", { class: state }, is_online ? failures : keys?.offline ? `${counted(keys.offline, "key")} offline` : "offline"));
+  const column = (group) => {
+    const [state, text] = healthOf(group);
+    return html("th", {}, chooser(keyFor("group", group.name), group.name), html("small", { class: state }, text));
   };
   const weight = (node) => 2 * isTrouble(node.state) + node.cells.some((cell) => cell && cell.role !== "client");
   const rows = view.nodes.toSorted((a, b) => weight(b) - weight(a) || a.name.localeCompare(b.name, "en", { numeric: true }));
@@ -309,50 +339,202 @@ function drawNodes() {
 }
 
 function drawNode(node) {
-  const cell = (it) => {
-    if (!it) return html("td", { class: "none" }, "–");
-    const role =
-      it.trouble || isDown(node)
-        ? marked("fault", "fault", it.role)
-        : it.role === "leader"
-          ? marked("leader", "leader", it.role)
-          : marked(it.role === "voter" ? "group plain" : "plain", "dot", it.role);
-    const note = it.is_down ? "offline" : it.behind > 0 && `lag ${it.behind.toLocaleString("en")}`;
-    return html("td", { title: it.trouble ?? "" }, role, note && html("small", {}, note));
+  const cell = (member) => {
+    if (!member) return html("td", { class: "none" }, "–");
+    const note = member.is_down ? "offline" : member.behind > 0 && `lag ${number(member.behind)}`;
+    return html("td", { title: member.trouble ?? "" }, drawRole(node, member), note && html("small", {}, note));
   };
-  const answer = node.needed_for.length
-    ? [html("b", {}, "no"), html("small", {}, prose(node.needed_for.join("; ")))]
-    : marked("ok plain", "yes", "yes");
   return html(
     "tr",
     {},
     html(
       "th",
-      { title: `${node.peer} ${node.software ?? ""}` },
-      html("span", {}, node.name),
+      {},
+      chooser(keyFor("node", node.peer), node.name),
       isTrouble(node.state) && marked(node.state, node.state, node.state),
       isDown(node) && node.answered_at && html("small", { class: "below" }, lastAnswer(node.answered_at)),
     ),
     node.cells.map(cell),
-    node.state === "gone" ? cell(null) : html("td", {}, answer),
+    node.state === "gone" ? cell(null) : html("td", {}, mayStop(node)),
   );
 }
 
+function drawRole(node, { role, trouble }) {
+  if (trouble || isDown(node)) return marked("fault", "fault", role);
+  if (role === "leader") return marked("leader", "leader", role);
+  return marked(role === "voter" ? "group plain" : "plain", "dot", role);
+}
+
+const mayStop = ({ needed_for }) =>
+  needed_for.length ? [html("b", {}, "no"), html("small", {}, prose(needed_for.join("; ")))] : marked("ok plain", "yes", "yes");
+
+// The service of `service.method`, or the group of `group.outbox`.
+const ownerOf = (name) => name.slice(0, name.lastIndexOf("."));
+const groupOfTopic = (topic) => keyFor("group", view.groups.find((group) => group.topic === topic)?.name ?? topic);
+
+// For each table, the key of the item that a row's cells belong to.
+const TABLES = {
+  stored: ([topic]) => groupOfTopic(topic),
+  readers: ([, topic]) => groupOfTopic(topic),
+  outboxes: ([outbox]) => keyFor("group", ownerOf(outbox)),
+  methods: ([method]) => keyFor("method", method),
+};
+
+const drawFigures = ({ cells: [, target, state, ...figures], worst }) =>
+  [target, worst ? marked(worst, worst, state) : marked("ok plain", "yes", state), ...figures];
+const drawHead = (headers) => html("thead", {}, html("tr", {}, headers.map((text) => html("th", {}, text))));
+const drawRow = ([first, ...cells]) => html("tr", {}, html("th", {}, first), cells.map((cell) => html("td", {}, cell)));
+
 function drawTable(id) {
   const { headers, rows, hidden } = view[id];
-  const row = ({ cells: [name, target, state, ...figures], worst }) => {
-    const cells = [target, worst ? marked(worst, worst, state) : marked("ok plain", "yes", state), ...figures];
-    return html("tr", {}, html("th", {}, name), cells.map((cell) => html("td", {}, cell)));
-  };
+  const button = ({ cells }) => chooser(TABLES[id](cells), cells[0], JSON.stringify(cells.slice(0, 2)));
   const more = hidden > 0 && html("tr", {}, html("td", { colspan: headers.length }, prose(`… and ${hidden} more; \`mosaik status --all\` prints them`)));
   byId(id).closest("section").hidden = !rows.length;
-  patch(byId(id), html("thead", {}, html("tr", {}, headers.map((text) => html("th", {}, text)))), html("tbody", {}, rows.map(row), more));
+  patch(byId(id), drawHead(headers), html("tbody", {}, rows.map((row) => drawRow([button(row), ...drawFigures(row)])), more));
 }
 
 function drawTimeline() {
   const item = ({ at, state, text }) =>
     html("li", { class: isTrouble(state) ? state : "" }, html("time", {}, clock(at)), icon(isTrouble(state) ? state : "dot"), html("p", {}, prose(text)));
   patch(byId("timeline"), view.events.map(item));
+}
+
+// The details of the selected item. Each `…Details` function returns a name and the parts, or nothing if the item is gone.
+
+function drawDetails() {
+  byId("details").hidden = !chosen;
+  if (!chosen) return;
+  const [kind, id] = JSON.parse(chosen);
+  const details = { program: programDetails, node: nodeDetails, group: groupDetails, method: methodDetails }[kind] ?? hubDetails;
+  const [name, ...parts] = details(id, kind) ?? [chosenName, html("p", {}, "It is no longer in the network.")];
+  chosenName = name;
+  patch(byId("subject"), html("small", {}, `${kind} `), html("span", {}, name));
+  patch(byId("facts"), parts);
+}
+
+// Leaves out the facts without a value.
+const facts = (values) =>
+  html("dl", {}, Object.entries(values).map(([term, value]) => value && html("div", {}, html("dt", {}, term), html("dd", {}, value))));
+const listing = (headers, rows) =>
+  rows.length > 0 && html("div", { class: "table" }, html("table", {}, drawHead(headers), html("tbody", {}, rows.map(drawRow))));
+const rowsOf = (id, isWanted) =>
+  listing(view[id].headers, view[id].rows.filter((row) => isWanted(row.cells)).map((row) => [row.cells[0], ...drawFigures(row)]));
+const problemsOf = (kind, name) => view.problems.filter(({ subject }) => subject.kind === kind && subject.name === name).map(drawProblem);
+const drawState = (node) => marked(node.state, node.state, node.state);
+const drawName = (node) => [html("span", {}, node.name), isDown(node) && drawState(node)];
+const traffic = ({ rate, lag }) => (rate === null ? ["–", "–"] : [`${number(rate)}/s`, number(lag)]);
+const verbOf = ({ verb }) => (verb === "works" ? "takes jobs from" : verb);
+
+function duration(ms) {
+  const [size, unit] = [[86400, "day"], [3600, "hour"], [60, "minute"]].find(([seconds]) => ms >= 2000 * seconds) ?? [1, "second"];
+  return counted(Math.floor(ms / 1000 / size), unit);
+}
+
+function edgesOfChosen() {
+  const index = chosenBox();
+  const edges = view.flow.edges.filter((edge) => edge.from === index || edge.to === index);
+  return edges.length > 0 && html("ul", {}, edges.map((edge) => html("li", {}, prose(describe(edge)))));
+}
+
+// The traffic of each node that has a handle for a topic, a service or a group.
+function usersOf(kind, name) {
+  const isWanted = (handle) => handle.kind === kind && handle.name === name && handle.verb !== "replicates";
+  const rows = view.nodes.flatMap((node) =>
+    (node.about?.handles ?? []).filter(isWanted).map((handle) => [drawName(node), `${verbOf(handle)} it`, ...traffic(handle)]),
+  );
+  return listing(["Node", "Role", "Rate", "Lag"], rows);
+}
+
+function nodeDetails(peer) {
+  const node = nodeOf(peer);
+  if (!node) return;
+  const { program, software, zone, tags, uptime_ms, handles = [] } = node.about ?? {};
+  const role = (handle) => {
+    const member = handle.verb === "replicates" && node.cells[view.groups.findIndex((group) => group.name === handle.name)];
+    return member ? drawRole(node, member) : `${verbOf(handle)} it`;
+  };
+  return [
+    node.name,
+    facts({
+      State: drawState(node),
+      "Last answer": isDown(node) && node.answered_at && clock(node.answered_at),
+      Uptime: uptime_ms && duration(uptime_ms),
+      Program: program,
+      Software: software,
+      Zone: zone,
+      Tags: tags?.join(", "),
+      "May I stop it?": node.state !== "gone" && mayStop(node),
+      Id: peer,
+    }),
+    view.problems.filter((problem) => problem.nodes.includes(node.name)).map(drawProblem),
+    listing(["Name", "Kind", "Role", "Rate", "Lag"], handles.map((handle) => [handle.name, handle.kind, role(handle), ...traffic(handle)])),
+  ];
+}
+
+function programDetails() {
+  const box = view.flow.boxes[chosenBox()];
+  if (!box) return;
+  if (box.nodes.length === 1) return [...nodeDetails(box.nodes[0].peer), edgesOfChosen()];
+  const nodes = box.nodes.map(({ peer }) => nodeOf(peer));
+  const row = (node) => [
+    node.name,
+    drawState(node),
+    isDown(node) ? lastAnswer(node.answered_at) : duration(node.about.uptime_ms),
+    node.about.software,
+    node.state !== "gone" && mayStop(node),
+  ];
+  return [
+    box.name,
+    view.problems.filter((problem) => nodes.some((node) => problem.nodes.includes(node.name))).map(drawProblem),
+    listing(["Node", "State", "Uptime", "Software", "May I stop it?"], nodes.map(row)),
+    edgesOfChosen(),
+  ];
+}
+
+function groupDetails(name) {
+  const index = view.groups.findIndex((group) => group.name === name);
+  // If all members are silent, only the flow knows the group.
+  if (index < 0) return hubDetails(name, "group");
+  const group = view.groups[index];
+  const leader = nodeOf(group.leader);
+  const members = view.nodes.filter((node) => node.cells[index] && node.cells[index].role !== "client");
+  const row = (node) => {
+    const member = node.cells[index];
+    return [drawName(node), drawRole(node, member), number(member.behind), member.trouble && prose(member.trouble)];
+  };
+  // Each key of a keyed group has its own leader and voters.
+  const raft = !group.keys && {
+    Leader: leader ? drawName(leader) : "none",
+    Term: number(group.term),
+    Voters: group.voters.map((peer) => nodeOf(peer).name).sort().join(", "),
+    "Committed entries": number(group.committed),
+    Log: members.length > 0 && `${group.log} ${group.is_durable ? "on disk" : "in memory"}`,
+    Snapshot: members.length > 0 && group.snapshot,
+  };
+  const [state, text] = healthOf(group);
+  return [
+    name,
+    facts({ State: marked(state, state, text), Keys: number(group.keys?.all), ...raft }),
+    problemsOf("group", name),
+    listing(["Member", "Role", "Lag", ""], members.map(row)),
+    ["stored", "readers", "outboxes"].map((id) => rowsOf(id, (cells) => TABLES[id](cells) === chosen)),
+    usersOf("group", name),
+    edgesOfChosen(),
+  ];
+}
+
+function hubDetails(name, kind) {
+  if (chosenBox() < 0) return;
+  const methods = kind === "service" && rowsOf("methods", ([method]) => ownerOf(method) === name);
+  return [name, problemsOf(kind, name), methods, usersOf(kind, name), edgesOfChosen()];
+}
+
+function methodDetails(name) {
+  const servers = rowsOf("methods", ([method]) => method === name);
+  if (!servers) return;
+  const service = ownerOf(name);
+  const heading = html("p", {}, "The traffic of all methods of ", html("b", {}, service), ":");
+  return [name, problemsOf("service", service), servers, heading, usersOf("service", service)];
 }
 
 // The loop
@@ -364,8 +546,21 @@ let changedAt = 0;
 function draw() {
   document.querySelector("main").hidden = !view;
   if (!view) return patch(byId("verdict"), html("span", { class: "pill" }, icon("dot"), "Looking for nodes…"));
-  for (const part of [drawHeader, drawProblems, drawFlow, drawNodes, drawTimeline]) part();
-  ["stored", "readers", "outboxes", "methods"].forEach(drawTable);
+  const restoreFocus = rememberFocus();
+  for (const part of [drawHeader, drawProblems, drawFlow, drawMissing, drawNodes, drawTimeline, drawDetails]) part();
+  Object.keys(TABLES).forEach(drawTable);
+  restoreFocus();
+}
+
+// `patch` reuses elements by their position, so the focused element may stand for another item after an update.
+function rememberFocus() {
+  const { key, row } = document.activeElement.dataset;
+  const section = document.activeElement.closest("section");
+  return () => {
+    if (!key) return;
+    const items = [...section.querySelectorAll("[data-key]")].filter((item) => item.dataset.key === key);
+    (items.find((item) => item.dataset.row === row) ?? items[0])?.focus({ preventScroll: true });
+  };
 }
 
 async function refresh() {
@@ -377,6 +572,7 @@ async function load() {
   const next = await response.json();
   if (next?.at !== view?.at) changedAt = performance.now();
   view = next;
+  nodesByPeer = new Map(view?.nodes.map((node) => [node.peer, node]));
   if (view && performance.now() - changedAt > STALE_MS) throw new Error("the picture is stale");
   byId("gone").hidden = true;
 }
@@ -389,21 +585,47 @@ function showGone() {
   patch(byId("verdict"), html("span", { class: "pill" }, icon("dot"), "Not connected"));
 }
 
-function choose(event) {
-  const key = event.target.closest(".box")?.dataset.key;
-  chosen = key === chosen ? null : key;
-  drawFlow();
+// Selects an item, or clears the selection if the item has it already.
+function choose(item) {
+  chosen = item.dataset.key === chosen ? null : item.dataset.key;
+  item.focus({ preventScroll: true });
+  refocusChooser = rememberFocus();
+  draw();
+  byId("facts").scrollTop = 0;
+  // The details may have opened on top of the item.
+  item.scrollIntoView({ block: "nearest", inline: "nearest" });
 }
 
-byId("flow").addEventListener("click", choose);
-byId("flow").addEventListener("keydown", (event) => event.key === "Enter" && choose(event));
+function closeDetails() {
+  if (!chosen) return;
+  // The focus must not disappear with the details.
+  if (byId("details").contains(document.activeElement)) refocusChooser();
+  chosen = null;
+  draw();
+}
+
+document.querySelector("main").addEventListener("click", ({ target }) => {
+  const item = target.closest("[data-key]") ?? target.closest("tbody tr")?.querySelector("[data-key]");
+  // Dragging over a row's text ends with a click too.
+  const isCopying = !target.closest("[data-key]") && !getSelection().isCollapsed;
+  if (item && !isCopying) choose(item);
+  else if (!item && target.closest("#flow")) closeDetails();
+});
+// A box is no real button, so the browser does not turn these keys into clicks.
+byId("flow").addEventListener("keydown", (event) => {
+  if (!event.target.matches(".box") || (event.key !== "Enter" && event.key !== " ")) return;
+  event.preventDefault();
+  if (!event.repeat) choose(event.target);
+});
+addEventListener("keydown", (event) => event.key === "Escape" && closeDetails());
+byId("close").addEventListener("click", closeDetails);
 byId("problems").addEventListener("click", (event) => {
   if (!event.target.matches("button")) return;
   showsAllProblems = !showsAllProblems;
   drawProblems();
 });
 byId("zoom").addEventListener("click", () => {
-  isEnlarged = !isEnlarged;
+  isFitted = !isFitted;
   drawFlow();
 });
 addEventListener("resize", () => view && drawFlow());

@@ -65,6 +65,11 @@ impl Browser {
         let attach = json!({ "targetId": target["targetId"], "flatten": true });
         browser.session =
             Some(browser.request("Target.attachToTarget", attach)["sessionId"].take());
+        // A page in the background matches no `:focus`.
+        browser.request(
+            "Emulation.setFocusEmulationEnabled",
+            json!({ "enabled": true }),
+        );
         browser.request("Page.navigate", json!({ "url": url }));
         browser
     }
@@ -94,6 +99,32 @@ impl Browser {
             }
             thread::sleep(Duration::from_millis(100));
         }
+    }
+
+    /// Gives the keyboard's focus to the first element that matches `selector` and contains `text`.
+    #[track_caller]
+    pub(super) fn focus(&mut self, selector: &str, text: &str) {
+        self.expect(selector, &[text]);
+        self.run(&format!(
+            "[...document.querySelectorAll({})].find(it => it.textContent.includes({})).focus()",
+            json!(selector),
+            json!(text)
+        ));
+    }
+
+    /// Presses and releases the space bar.
+    pub(super) fn press_space(&mut self) {
+        for kind in ["keyDown", "keyUp"] {
+            let key = json!({ "type": kind, "key": " ", "text": " ", "windowsVirtualKeyCode": 32 });
+            self.request("Input.dispatchKeyEvent", key);
+        }
+    }
+
+    /// Sets the width of the window, in CSS pixels.
+    pub(super) fn resize(&mut self, width: u32) {
+        let size =
+            json!({ "width": width, "height": 800, "deviceScaleFactor": 1, "mobile": false });
+        self.request("Emulation.setDeviceMetricsOverride", size);
     }
 
     fn request(&mut self, method: &str, params: Value) -> Value {
