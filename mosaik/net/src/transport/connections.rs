@@ -2,6 +2,7 @@
 //!
 //! iroh sends a handshake only to the selected path of a peer, and any open connection keeps that
 //! selection alive. A dial therefore closes the connections that keep a dead path selected.
+//! All connections close after a pause of this process that has outlasted their idle timeout.
 
 use std::{sync::Mutex, time::Duration};
 
@@ -13,7 +14,10 @@ use mosaik_base::{
 };
 use tracing::debug;
 
-use super::tracked::{Tracked, WeakTracked};
+use super::{
+    CONNECTION_IDLE,
+    tracked::{Tracked, WeakTracked},
+};
 
 /// The time after which iroh has forgotten an unused relay, and the addresses of an unconnected peer.
 pub(super) const FORGOTTEN_AFTER: Duration = Duration::from_secs(70);
@@ -23,6 +27,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const SILENT_AFTER: Duration = Duration::from_secs(6);
 /// Likewise, if one connection to the peer has just timed out while another lives.
 const SILENT_AFTER_TIMEOUT: Duration = Duration::from_millis(750);
+/// The interval of the timer whose lateness reveals a pause. A pause seems longer by up to this time.
+const PAUSE_CHECK: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Default)]
 pub(super) struct Connections(Mutex<State>);
@@ -83,6 +89,24 @@ impl Connections {
                 debug!(peer = %peer.fmt_short(), "closing the connections that keep a dead path selected");
                 open.iter()
                     .for_each(|connection| connection.cut("the path to the peer has changed"));
+            }
+        }
+    }
+
+    /// Closes all connections whenever this process has been paused for as long as their idle timeout.
+    ///
+    /// The peers drop such connections without a word. QUIC would not notice that for seconds, because it restarts
+    /// its idle timer with the first packet that it sends after the pause, and with each that has waited in the socket.
+    pub(super) async fn cut_after_pauses(&self) -> ! {
+        loop {
+            let began = rt::now();
+            rt::sleep(PAUSE_CHECK).await;
+            let pause = began.elapsed();
+            if pause >= CONNECTION_IDLE {
+                debug!(?pause, "closing all connections after a pause");
+                for connection in self.open() {
+                    connection.cut("the process was paused");
+                }
             }
         }
     }

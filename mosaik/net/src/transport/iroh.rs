@@ -5,6 +5,7 @@
 use std::{
     fmt,
     net::SocketAddr,
+    pin::pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -54,7 +55,7 @@ struct EndpointShared {
     /// `None` once closed. The sockets close with the last clone of the iroh endpoint, so handles
     /// that outlive the network must not retain it.
     inner: Mutex<Option<endpoint::Endpoint>>,
-    /// Runs the tasks that watch the endpoint's addresses and relays.
+    /// Runs the tasks that watch the endpoint's addresses and relays, and notice a pause.
     tasks: Tasks,
     handshakes: Handshakes,
     routes: Arc<Routes>,
@@ -168,9 +169,11 @@ impl Endpoint {
         routes.start(&inner);
         let watched = routes.clone();
         tasks.spawn(async move {
+            let mut pauses = pin!(watched.connections.cut_after_pauses());
             loop {
                 tokio::select! {
                     biased;
+                    never = &mut pauses => never,
                     changed = changes.updated() => match changed {
                         Ok(changed) => drop(sender.send_replace(peer_addr(&changed))),
                         Err(_) => return,
@@ -678,6 +681,28 @@ mod tests {
             .iter()
             .find(|group| group.name() == NamedGroup::secp384r1);
         assert!(p384.unwrap().usable_for_version(ProtocolVersion::TLSv1_3));
+    }
+
+    #[tokio::test]
+    async fn pause_beyond_idle_timeout_ends_a_connection_in_use() {
+        let dialer = endpoint().await;
+        let acceptor = endpoint().await;
+        let addr = acceptor.addr().borrow().clone();
+        let accepted = async { handshake(acceptor.accept().await.unwrap()).await.unwrap() };
+        let (dialed, (accepted, _)) = tokio::join!(dialer.connect(&addr, Alpn::Streams), accepted);
+        let dialed = dialed.unwrap();
+        assert!(dialed.answers(DEADLINE).await);
+        assert!(accepted.answers(DEADLINE).await);
+
+        // These packets leave after the pause, and restart the idle timers of QUIC.
+        for connection in [&dialed, &accepted] {
+            connection.0.send_datagram(Bytes::new()).unwrap();
+        }
+        tokio::time::pause();
+        tokio::time::advance(CONNECTION_IDLE).await;
+        tokio::time::resume();
+        let closed = rt::timeout(SOON, dialed.closed()).await.unwrap();
+        assert_eq!(closed.code, CloseCode::TimedOut);
     }
 
     /// How long an endpoint takes to close.

@@ -117,7 +117,6 @@ async fn keep_session(routes: Arc<Routes>, claim: Claim) {
             instance = offer();
             set(Route::Connecting);
         }
-        let began = rt::now();
         let opened = tokio::select! {
             biased;
             opened = open(&routes, peer) => opened,
@@ -126,13 +125,15 @@ async fn keep_session(routes: Arc<Routes>, claim: Claim) {
         };
         match opened {
             Ok(session) => {
+                let began = rt::now();
                 set(Route::Ready(session.clone()));
                 set(Route::Unavailable(session.closing().await));
+                // Only sessions that end at once are repeated more and more slowly.
+                if began.elapsed() > BACKOFF.longest {
+                    backoff.reset();
+                }
             }
             Err(route) => set(route),
-        }
-        if began.elapsed() > OPEN_TIMEOUT + BACKOFF.longest {
-            backoff.reset();
         }
         if offer() == instance {
             tokio::select! {

@@ -169,6 +169,12 @@ impl Wire {
             }
             if let Some(wire) = wire.upgrade() {
                 wire.ends[me].end(CloseCode::TimedOut, "the peer went silent");
+                // A real process closes its connections when it continues after such a pause.
+                let other = &wire.ends[1 - me];
+                let (is_open, is_sending) = wire.fabric.reaches(other, &wire.ends[me]);
+                if is_open && !is_sending {
+                    other.end(CloseCode::TimedOut, "the peer went silent");
+                }
                 // The closed end now stops sending too.
                 wire.refresh();
             }

@@ -248,3 +248,21 @@ fn clocks_an_hour_apart_change_no_deadline() {
         });
     }
 }
+
+#[test]
+fn client_with_repeated_pauses_calls_again_at_once() {
+    Simulation::DEFAULT.run(async |world| {
+        let venues = Venues::start(world, 1).await;
+        let caller = &venues.hosts[1];
+        for id in 0..7 {
+            caller.pause();
+            sleep(MS * 4500).await;
+            caller.resume();
+            let resumed = Instant::now();
+            venues.client.quote(id, 0).await.unwrap();
+            let delay = resumed.elapsed();
+            assert!(delay < MS * 500, "pause {id}: {delay:?}");
+            sleep(SECOND).await;
+        }
+    });
+}
