@@ -50,7 +50,8 @@ impl Client {
         self.fetch_methods(service, None, None).await
     }
 
-    /// Returns a method of the server `at`, or of any server that has the method.
+    /// Returns a method of the server `at`, or of any server that has the method. A server whose node is not ready is
+    /// chosen only if no ready server describes the method.
     ///
     /// # Errors
     /// Fails if no such server describes the method.
@@ -247,7 +248,7 @@ pub(crate) fn servers_of(network: &Network, service: &str) -> Vec<PeerId> {
 }
 
 /// Returns the first server that describes the service, with its methods. During a deployment only
-/// some servers may have the `wanted` method, and these are preferred.
+/// some servers may have the `wanted` method, and these are preferred. Among them, the ready servers come first.
 pub(crate) async fn methods_of(
     network: &Network,
     service: &str,
@@ -256,10 +257,14 @@ pub(crate) async fn methods_of(
 ) -> Result<(PeerId, Vec<DynamicMethod>), Error> {
     let services = network.services();
     let ask = |server: PeerId| async move { (server, services.methods(service, server).await) };
-    let mut answers = stream::iter(servers.iter().copied())
-        .map(ask)
-        .buffer_unordered(MAX_ASKED)
-        .boxed();
+    let ask_all = |servers: Vec<PeerId>| stream::iter(servers).map(ask).buffer_unordered(MAX_ASKED);
+    let catalog = network.discovery().catalog();
+    let (ready, unready): (Vec<PeerId>, Vec<PeerId>) = servers.iter().partition(|server| {
+        let entry = catalog.get(server);
+        entry.is_some_and(|entry| entry.is_ready_for(service))
+    });
+    // A node that is not ready may hold all calls, however fast it describes its methods.
+    let mut answers = ask_all(ready).chain(ask_all(unready)).boxed();
     let mut best = Err(ErrorKind::NotFound.because(format!("no live peer serves `{service}`")));
     while let Some((server, answer)) = answers.next().await {
         match answer {

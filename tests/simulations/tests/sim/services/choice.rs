@@ -143,6 +143,31 @@ fn unready_node_is_asked_only_without_ready_server() {
 }
 
 #[test]
+fn call_without_types_prefers_far_ready_server_to_near_unready_one() {
+    Simulation::DEFAULT.run(async |world| {
+        let venues = Venues::start(world, 2).await;
+        let far = Conditions {
+            latency: MS * 50,
+            ..Conditions::default()
+        };
+        world.set_link(&venues.hosts[1], &venues.hosts[2], Some(far));
+        let client = mosaik::dynamic::Client::new(&venues.node);
+        // The near server becomes unready first. Once both are, its speed decides again.
+        for (unready, expected) in [(0, 1), (1, 0)] {
+            let (network, _) = venues.servers[unready].as_ref().unwrap();
+            network.readiness().set("warm", false);
+            let explained = || venues.client.explain().to_string();
+            WAIT.until(|| explained().matches("not ready").count() > unready)
+                .await;
+            let method = client.method("venue", "quote", None).await.unwrap();
+            let arguments = ["0", "0"].map(mosaik::dynamic::Input::json);
+            method.call(&arguments, Default::default()).await.unwrap();
+            assert_eq!(venues.log.runs_on(expected), 1, "{unready}");
+        }
+    });
+}
+
+#[test]
 fn pause_moves_keys_and_fails_no_call() {
     Simulation::DEFAULT.run(async |world| {
         let mut venues = Venues::empty(world, 2).await;
