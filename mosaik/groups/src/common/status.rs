@@ -75,6 +75,10 @@ pub struct FoundingWaits {
     pub abandoned: Option<CharterId>,
     /// Whether another writer remembers a charter.
     pub is_held_elsewhere: bool,
+    /// Whether this founder waits only for founders whose nodes run, and one of them has restarted without its log.
+    pub has_lost_founder: bool,
+    /// Whether this writer waits for writers that run, but are not free to found a group with it.
+    pub awaits_running_writers: bool,
     /// Whether this writer waits for a founding that `founded_by` restricts.
     pub awaits_named_founders: bool,
     /// Whether a node with another protocol number runs.

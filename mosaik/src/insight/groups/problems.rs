@@ -217,6 +217,10 @@ fn remedy(status: &GroupStatus, group: &Group, obstacle: Obstacle) -> String {
         (Some(Unavailable::NoQuorum { .. }), _) if !status.refusals.is_empty() => {
             "members refuse each other, so check their tickets, keys and types with `mosaik explain NODE`"
         }
+        _ if status.founding.has_lost_founder => &format!(
+            "all founders run, but one has lost its disk, so the founding cannot finish; run {recover} with a founder \
+             that is electing a leader, or {end} if there is none; {show} lists them"
+        ),
         // A key can't declare `recover_after`.
         (Some(Unavailable::NoQuorum { .. }), _) if group.is_key == Some(true) => {
             &format!("bring the missing voters back, or see {recover} if they are lost")
@@ -232,6 +236,9 @@ fn remedy(status: &GroupStatus, group: &Group, obstacle: Obstacle) -> String {
             || status.founding.is_held_elsewhere =>
         {
             &format!("bring the voters back, or see {recover} and {end} if they are lost")
+        }
+        (_, Obstacle::Absent) if status.founding.awaits_running_writers => {
+            &format!("if this lasts, {show} says what the other members wait for, and what to do")
         }
         _ if status.founding.awaits_named_founders && status.refusals.is_empty() => {
             "start the nodes that found the group, and give all nodes the same `founded_by`"

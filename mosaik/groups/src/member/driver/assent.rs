@@ -10,7 +10,10 @@ use mosaik_base::{
 use super::{host::Host, inquiry::Inquiry, memory::Memory, types::base::BaseSchema};
 use crate::{
     common::status::{GroupStatus, Phase},
-    proto::founding::assent::{Assent, Ballot, Candidacy, Facts, Tie, Wait},
+    proto::founding::{
+        assent::{Assent, Ballot, Candidacy, Facts, Tie, Wait},
+        status::Status,
+    },
 };
 
 /// The interval at which a waiting writer checks whether its search has ended.
@@ -26,6 +29,8 @@ pub(super) struct Canvass {
     inquiry: Inquiry,
     /// Whether another writer holds or remembers a charter.
     knows_holder: bool,
+    /// Whether another writer takes part in a founding without this one.
+    knows_founding: bool,
     /// Describes the wait, if the founding protocol cannot.
     waits: Option<String>,
 }
@@ -39,6 +44,7 @@ impl Canvass {
             is_searching: false,
             inquiry: Inquiry::default(),
             knows_holder: false,
+            knows_founding: false,
             waits: None,
         }
     }
@@ -60,14 +66,20 @@ impl Canvass {
             text.clone_from(waits);
         }
         status.founding.is_held_elsewhere = self.knows_holder;
-        status.founding.awaits_named_founders = host.resolved().names.founded_by.is_some();
+        let has_names = host.resolved().names.founded_by.is_some();
+        status.founding.awaits_named_founders = has_names;
+        // A writer that `founded_by` leaves out is connected too, but never counts.
+        status.founding.awaits_running_writers =
+            self.knows_founding || (!has_names && has_enough_writers(host));
     }
 
     /// Updates the ballot, and tells the founding protocol whether it may propose.
     pub(super) fn update(&mut self, host: &Host, base: &BaseSchema, memory: &Memory) {
         let member = host.member();
         let founders = host.resolved().founders;
-        (self.waits, self.knows_holder) = (None, false);
+        self.waits = None;
+        self.knows_holder = false;
+        self.knows_founding = false;
         // Beside writers that declare several founders or remember a charter, a single founder would found a second charter unasked.
         self.is_needed =
             self.is_needed || founders > 1 || host.remembers() || member.has_met_assent();
@@ -120,6 +132,7 @@ impl Canvass {
         };
         host.shared().founding_delay().set(is_delayed);
         self.knows_holder = matches!(decision, Err(Wait::Tied(_, Tie::Holds(_))));
+        self.knows_founding = matches!(decision, Err(Wait::Tied(_, Tie::Bound)));
         self.waits = match &decision {
             Err(wait @ Wait::Search) => {
                 unanswered.map(|silent| format!("{wait}; no answer from {silent}"))
@@ -152,6 +165,14 @@ fn skip(host: &Host) {
             .chain([host.me()]);
         member.set_backers(all.filter(|_| is_first).collect());
     }
+}
+
+/// Whether the connected writers would suffice as founders, if all of them were eligible.
+fn has_enough_writers(host: &Host) -> bool {
+    matches!(
+        host.member().status(),
+        Some(Status::Gathering { eligible, founders, others }) if eligible.len() + others.len() >= founders
+    )
 }
 
 /// Says so if `founded_by` leaves too few founders.

@@ -59,6 +59,7 @@ pub(super) fn begin(
     let clock_trouble = running.and_then(|running| running.clock_trouble());
     problems.extend(clock_trouble.map(GroupProblem::ClockWrong));
     problems.extend(machine.snapshot_failure.map(GroupProblem::SnapshotFailed));
+    let has_lost_founder = has_lost_founder(host, unavailable.as_ref());
     GroupStatus {
         me: Some(me),
         phase: phase(host, data_loss, votes),
@@ -75,6 +76,7 @@ pub(super) fn begin(
         replica,
         founding: FoundingWaits {
             abandoned: host.abandoned(),
+            has_lost_founder,
             ..FoundingWaits::default()
         },
         problems,
@@ -155,6 +157,22 @@ fn describe_founding(host: &Host, status: &Founding) -> String {
         ),
         _ => status.to_string(),
     }
+}
+
+/// Whether the founding cannot finish although the nodes of all awaited founders are connected.
+fn has_lost_founder(host: &Host, unavailable: Option<&Unavailable>) -> bool {
+    let member = host.member();
+    let awaited = match (unavailable, member.status()) {
+        (Some(_), Some(Founding::Pledged { missing, .. })) => missing,
+        // With a quorum, the other founders elect a leader without the lost one.
+        (Some(Unavailable::NoQuorum { .. }), Some(Founding::Sealed { unreachable, .. })) => {
+            unreachable
+        }
+        _ => return false,
+    };
+    // An incarnation lasts as long as its log, so a node that connects as another one has lost that log.
+    let runs = |founder: &MemberId| member.has_session_with(&founder.peer);
+    awaited.iter().all(runs) && awaited.iter().any(|founder| !member.is_connected(founder))
 }
 
 fn why_unavailable(

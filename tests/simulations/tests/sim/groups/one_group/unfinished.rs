@@ -8,11 +8,14 @@ use super::{Writers, secs, with_writers};
 #[ignore = "long"]
 fn founding_without_a_lost_disk_is_recovered() {
     with_writers(0, 3, async |it: &mut Writers| {
-        let [sealed, _, lost] = lose_disk_while_founding(it).await;
+        let [sealed, pledged, lost] = lose_disk_while_founding(it).await;
         it.start([lost]).await;
         let advice = || it.says(sealed, "mosaik group recover");
         it.until_within(secs(30), "advice", advice).await;
         it.stay_offline(&[0, 1, 2], 15).await;
+        check_remedy(it, sealed, "one has lost its disk");
+        check_remedy(it, pledged, "one has lost its disk");
+        check_remedy(it, lost, "what the other members wait for");
         it.group(sealed).recover().await.unwrap();
         it.online(60).await;
         it.count_on(0).await;
@@ -29,6 +32,8 @@ fn founding_without_a_sealed_founder_is_ended() {
         it.start([sealed, lost]).await;
         it.stay_offline(&[0, 1, 2], 15).await;
         assert!(it.says(pledged, "mosaik group end"), "{}", it.explain());
+        check_remedy(it, pledged, "one has lost its disk");
+        check_remedy(it, lost, "what the other members wait for");
 
         let groups = it.network(pledged).groups();
         let report = groups.report("g").await.unwrap();
@@ -71,6 +76,16 @@ fn last_founder_in_memory_does_not_split_the_group() {
         assert!(it.says(last, reason), "{}", it.explain());
         assert_eq!(it.group(3).execute(1).await.unwrap(), 8);
     });
+}
+
+/// Checks the advice of a node's health, which must not ask for members that run.
+#[track_caller]
+fn check_remedy(writers: &Writers, at: usize, words: &str) {
+    let health = writers.network(at).health().to_string();
+    assert!(health.contains(words), "{health}");
+    for wrong in ["start the other members", "voters back"] {
+        assert!(!health.contains(wrong), "{health}");
+    }
 }
 
 /// Returns a founder that has sealed the charter, one that has pledged against it, and one whose disk is empty.
