@@ -1,8 +1,11 @@
-//! Finds the problems of a node's variables, tags and declarations, and the peers with another protocol number.
+//! Finds the problems of a node's variables, tags and declarations, and the peers with another protocol number or a copied key.
 
 use std::fmt;
 
-use mosaik_base::status::{Code, Kind, Problem, Subject};
+use mosaik_base::{
+    id::Sentence,
+    status::{Code, Kind, Problem, Subject},
+};
 use mosaik_net::{declare, discovery::Discovery};
 
 /// A setting that probably does not have the intended meaning. The texts never hold its value.
@@ -52,10 +55,19 @@ pub(super) fn problems(node: &Subject, doubts: &[Doubt], discovery: &Discovery) 
             "stop or upgrade that node; until then, no group is founded or recovered",
         )
     });
+    // No survey reaches the refused copy, so its peers report it.
+    let copied = discovery.copied_peers().into_iter().map(|peer| {
+        Subject::new(Kind::Node, &peer.short()).risk(
+            Code::NodeApart,
+            Sentence::about("a second node with the key of ", peer, " tries to connect, and is refused"),
+            "stop the copy before it takes the place of the original, and give each node its own key and data directory",
+        )
+    });
     doubts
         .chain(tags)
         .chain(left_out)
         .chain(misnamed)
         .chain(other_protocol)
+        .chain(copied)
         .collect()
 }

@@ -71,6 +71,18 @@ impl Discovery {
         dial.or_else(|| errors.find(|error| error.suspects_secret))
     }
 
+    /// The live peers whose secret key a second node has used here within the last minute.
+    #[doc(hidden)]
+    pub fn copied_peers(&self) -> Vec<PeerId> {
+        let catalog = self.catalog();
+        let status = self.shared.status();
+        let copies = status
+            .recent_refusals()
+            .filter(|refusal| refusal.is_of_copy());
+        let peers = copies.map(|refusal| refusal.peer);
+        peers.filter(|peer| catalog.contains(peer)).collect()
+    }
+
     /// Why no other node is known; `None` if one is.
     #[doc(hidden)]
     pub fn alone(&self) -> Option<String> {

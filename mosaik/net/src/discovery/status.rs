@@ -90,7 +90,21 @@ pub enum RendezvousStatus {
     Failed(String),
 }
 
+impl RefusalStatus {
+    /// Whether this node has refused a second live node with the key of `peer`.
+    pub(super) fn is_of_copy(&self) -> bool {
+        matches!(self.reason, Refusal::Incoming(_)) && self.reason.is_identity_in_use()
+    }
+}
+
 impl DiscoveryStatus {
+    /// Call this when a new process of `peer` is admitted. The refused node may have been that process, while it
+    /// waited for its predecessor to exit.
+    pub(super) fn forget_copy(&mut self, peer: PeerId) {
+        self.refusals
+            .retain(|refusal| refusal.peer != peer || !refusal.is_of_copy());
+    }
+
     pub(super) fn refuse(&mut self, peer: PeerId, reason: Refusal) {
         let mut same = |known: &RefusalStatus| known.peer == peer && known.reason == reason;
         let before = self.refusals.iter().position(&mut same);

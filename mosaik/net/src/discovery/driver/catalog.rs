@@ -54,6 +54,7 @@ impl Publisher {
 
     pub(super) fn on_discovered(&mut self, cx: &Context, record: Arc<Record>) {
         tracing::info!(peer = %record.peer().short(), "peer discovered");
+        cx.shared.status().forget_copy(record.peer());
         self.changed = true;
         self.stale.insert(record.peer());
         self.pending.push(Event::Discovered(entry(cx, record)));

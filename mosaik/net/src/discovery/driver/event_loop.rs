@@ -514,6 +514,7 @@ impl Driver {
                 catalog::Output::Updated(record) => self.publisher.on_updated(&self.cx, record),
                 catalog::Output::Restarted { peer, boot } => {
                     tracing::info!(peer = %peer.short(), "peer was restarted");
+                    self.cx.shared.status().forget_copy(peer);
                     self.cx.shared.pool.supersede(&peer, boot);
                 }
                 catalog::Output::Departed { peer, reason } => {

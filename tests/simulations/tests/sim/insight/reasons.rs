@@ -7,6 +7,7 @@ use mosaik::{
     collections::Map,
     declare::Lag,
     groups::{Durability, ExportError, GroupError, Unavailable},
+    insight::Code,
     sim::World,
     streams::Event,
 };
@@ -328,11 +329,23 @@ fn duplicate_key_is_refused_with_reason() {
         assert!(!log.warnings("the same secret key").is_empty());
         let explained = consuming.explain().to_string();
         assert!(explained.contains("the same secret key"), "{explained}");
+        let reports_copy = || {
+            let problems = consuming.health().problems;
+            problems
+                .iter()
+                .any(|problem| problem.code == Code::NodeApart)
+        };
+        // The problem outlasts the pauses between the attempts of the copy.
+        for _ in 0..15 {
+            assert!(reports_copy(), "{}", consuming.health());
+            world.sleep(LONG / 3).await;
+        }
         // The copy takes over once the original has ended.
         within(first.shutdown()).await;
         // The copy searches for peers about every 30 s.
         let taken_over = tokio::time::timeout(LONG * 4, second.send(4));
         taken_over.await.unwrap().unwrap();
+        assert!(!reports_copy(), "{}", consuming.health());
     });
 }
 
