@@ -18,6 +18,7 @@ use mosaik_base::{
     status::{Calls, LayerStatus, Tally},
 };
 use mosaik_net::{discovery::Discovery, transport::CONNECTION_IDLE};
+use tracing::info;
 
 use super::{
     charter_requests::{CharterRequests, RECOVERY},
@@ -476,11 +477,20 @@ impl LocalGroup {
         if now.online || now.local_state.has_state() {
             self.note_loaded();
         }
+        let term = now.term;
+        let mut elected = None;
         self.status.send_if_modified(|status| {
             let before = std::mem::replace(status, now);
             event::count(&before, status);
+            if (before.leader, before.term) != (status.leader, status.term) {
+                elected = status.leader;
+            }
             before != *status
         });
+        if let Some(leader) = elected {
+            let leader = leader.peer.short();
+            info!(group = self.name(), %leader, term, "the group has a new leader");
+        }
     }
 
     #[inline]

@@ -350,6 +350,35 @@ fn duplicate_key_is_refused_with_reason() {
 }
 
 #[test]
+fn each_member_logs_each_new_leader() {
+    logged(|world, log| async move {
+        let mut members = Vec::new();
+        for host in world.make_hosts(3) {
+            let network = simulated(&world, &host).await;
+            let group = network.groups().builder::<Counter>("g").founders(3).join();
+            members.push((host, network, group));
+        }
+        for _ in 0..2 {
+            for (_, _, group) in &members {
+                within(group.execute(1)).await.unwrap();
+            }
+            world.sleep(Duration::from_secs(1)).await;
+            let leads = members.iter().position(|(_, _, group)| group.is_leader());
+            let count = members.len();
+            let (host, _network, _group) = members.remove(leads.unwrap());
+            let named = format!("new leader group=\"g\" leader={}", host.peer().short());
+            assert_eq!(
+                log.lines(&named).len(),
+                count,
+                "{:?}",
+                log.lines("new leader")
+            );
+            host.kill().await;
+        }
+    });
+}
+
+#[test]
 fn dropped_datums_are_logged_with_their_number() {
     logged(|world, log| async move {
         let node = simulated(&world, &world.make_hosts(1)[0]).await;
