@@ -273,8 +273,10 @@ impl Endpoint {
             return;
         };
         let handshakes = self.shared.handshakes.clone();
+        let endpoint = Closing(Some(inner));
         // Use a separate task, because a cancelled close can never be completed.
         let closing = self.shared.tasks.spawn_uncancelled(async move {
+            let Some(inner) = endpoint.get() else { return };
             // Refuse new dials explicitly, so that dialers do not wait for a timeout.
             let refuse = async {
                 while let Some(incoming) = inner.accept().await {
@@ -291,6 +293,29 @@ impl Endpoint {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::warn!(%error, "closing the endpoint failed"),
             Err(_) => tracing::debug!("a peer did not confirm the close in time"),
+        }
+    }
+}
+
+/// Owns an endpoint while it closes.
+///
+/// QUIC waits for a dead peer for three probe timeouts, which can be a minute, and a process need not stay for that.
+/// If the runtime ends first, iroh logs the error that `close` was never called. Nothing is wrong then, because each
+/// live peer has been told, so that line is kept out of the log.
+struct Closing(Option<endpoint::Endpoint>);
+
+impl Closing {
+    fn get(&self) -> Option<&endpoint::Endpoint> {
+        self.0.as_ref()
+    }
+}
+
+impl Drop for Closing {
+    fn drop(&mut self) {
+        let is_open = self.get().is_some_and(|endpoint| !endpoint.is_closed());
+        // In a program without a subscriber, setting one would end the forwarding of all events to the crate `log`.
+        if is_open && tracing::enabled!(target: "iroh::socket", tracing::Level::ERROR) {
+            tracing::dispatcher::with_default(&tracing::Dispatch::none(), || drop(self.0.take()));
         }
     }
 }
@@ -610,10 +635,17 @@ fn describe(bind: &[SocketAddr]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
     use futures::FutureExt as _;
     use mosaik_base::id::{NetworkId, SecretKey};
     use noq::crypto::rustls::HandshakeData;
     use tokio_rustls::rustls::{NamedGroup, ProtocolVersion};
+    use tracing_subscriber::{
+        Layer,
+        filter::LevelFilter,
+        layer::{Context, SubscriberExt as _},
+    };
 
     use super::*;
 
@@ -761,6 +793,44 @@ mod tests {
             first.max(close(&dialer).await)
         })
         .await;
+    }
+
+    /// Counts the events that pass its filter.
+    struct Count(Arc<AtomicUsize>);
+
+    impl<S: tracing::Subscriber> Layer<S> for Count {
+        fn on_event(&self, _: &tracing::Event<'_>, _: Context<'_, S>) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    #[test]
+    fn runtime_that_ends_during_close_logs_no_error() {
+        let errors = Arc::<AtomicUsize>::default();
+        let count = Count(errors.clone()).with_filter(LevelFilter::ERROR);
+        // With only one subscriber, `tracing` lets a thread without a subscriber disable a call site for all.
+        let _second = tracing::Dispatch::new(tracing_subscriber::registry());
+        let _logging = tracing::subscriber::set_default(tracing_subscriber::registry().with(count));
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime = runtime.enable_all().build().unwrap();
+        runtime.block_on(async {
+            let dead = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+            let peer = Identity::new(SecretKey::generate(), NetworkId::from("n"), None).peer();
+            let addr = PeerAddr::new(peer).with_ip(dead.local_addr().unwrap());
+            let dialer = endpoint().await;
+            let mut packet = [0; 2048];
+            tokio::select! {
+                biased;
+                _ = dialer.connect(&addr, Alpn::Streams) => panic!("the dial must stay unanswered"),
+                received = dead.recv(&mut packet) => assert!(received.is_ok()),
+            }
+            let limit = HANDSHAKE_GRACE + HANDSHAKE_GRACE / 2;
+            let began = rt::now();
+            dialer.close(limit).await;
+            assert!(began.elapsed() >= limit, "the close must still run");
+        });
+        drop(runtime);
+        assert_eq!(errors.load(Ordering::Relaxed), 0);
     }
 
     #[tokio::test]
