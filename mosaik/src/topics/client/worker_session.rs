@@ -24,7 +24,7 @@ use crate::{
         message::{Failure, Request},
         proto::{
             exchange::{Answer, Call, History, Turn},
-            worker_jobs::{Urgency, WorkerJobs},
+            worker_jobs::{RENEW, Urgency, WorkerJobs},
         },
         state::{position::TopicPosition, share::StoredJob},
     },
@@ -374,14 +374,14 @@ impl WorkerSession {
             self.enter(history, None);
         }
         self.enter(history, Some(turn.history));
-        if !self.exchange(&mut host, turn.id, true).await? {
+        if !self.exchange(&mut host, leader, turn.id, true).await? {
             return Ok(());
         }
         self.set_place(true);
         *lock(&self.shared.obstacle) = None;
         tokio::select! {
             biased;
-            ended = self.keep_reporting(&mut host, turn.id) => ended,
+            ended = self.keep_reporting(&mut host, leader, turn.id) => ended,
             Err(failure) = self.listen(leader, turn.id) => Err(failure),
         }
     }
@@ -396,11 +396,16 @@ impl WorkerSession {
         }
     }
 
-    async fn keep_reporting(&self, host: &mut Host, turn: u64) -> Result<(), Failure> {
+    async fn keep_reporting(
+        &self,
+        host: &mut Host,
+        leader: PeerId,
+        turn: u64,
+    ) -> Result<(), Failure> {
         loop {
             self.shared.reaches(Urgency::Soon).await;
             _ = rt::timeout(LINGER, self.shared.reaches(Urgency::Now)).await;
-            if !self.exchange(host, turn, false).await? {
+            if !self.exchange(host, leader, turn, false).await? {
                 return Ok(());
             }
             // A leader on this node answers without a wait.
@@ -412,6 +417,7 @@ impl WorkerSession {
     async fn exchange(
         &self,
         host: &mut Host,
+        leader: PeerId,
         turn: u64,
         is_greeting: bool,
     ) -> Result<bool, Failure> {
@@ -424,7 +430,11 @@ impl WorkerSession {
             report,
             per_key,
         });
-        let (answer, end): (Option<Answer>, TopicPosition) = host.ask(&request).await?;
+        let (answer, end) = tokio::select! {
+            biased;
+            answered = host.ask::<(Option<Answer>, TopicPosition)>(&request) => answered?,
+            never = self.keep_lease(leader, turn) => never,
+        };
         match answer {
             Some(answer) => {
                 if !answer.jobs.is_empty() {
@@ -450,6 +460,36 @@ impl WorkerSession {
                 Err(Failure::unavailable("the worker's lease has ended"))
             }
         }
+    }
+
+    /// Renews the lease while an answer is on its way. Otherwise the leader would take this worker for dead, handlers
+    /// would be cancelled, and large jobs would arrive under a lease that is too old to start them.
+    async fn keep_lease(&self, leader: PeerId, turn: u64) -> ! {
+        let mut line = None;
+        loop {
+            rt::sleep(RENEW).await;
+            // The answer may still arrive, and it fails by itself if the leader is gone.
+            match Box::pin(self.renew(line.take(), leader, turn)).await {
+                Ok(used) => line = Some(used),
+                Err(failure) => debug!(share = self.share, %failure, "cannot renew a lease"),
+            }
+        }
+    }
+
+    /// Returns the line for the next renewal.
+    async fn renew(&self, line: Option<Host>, leader: PeerId, turn: u64) -> Result<Host, Failure> {
+        let mut host = match line {
+            Some(host) => host,
+            None => self.access.dial(leader).await?,
+        };
+        let worker = lock(&self.shared.state).worker.id;
+        let request = self.request(Call::Renew { turn, worker });
+        let asked_at = self.shared.began.elapsed();
+        if host.ask::<bool>(&request).await? {
+            self.shared.change(|worker, _| worker.grant(asked_at));
+            self.shared.wake();
+        }
+        Ok(host)
     }
 
     /// Waits for jobs on a second line, so that the first line stays free for results.

@@ -130,6 +130,17 @@ impl Queues {
         Ok(rung.ok_or_else(not_led)?.is_ok())
     }
 
+    pub(super) async fn renew(&self, share: &str, turn: u64, worker: u64) -> Result<bool, Failure> {
+        let queue = self.of_turn(share, turn)?;
+        let Some(batch) = queue.change(|dispatcher| dispatcher.renew(worker)) else {
+            return Ok(false);
+        };
+        // The commit proves that this member still led after the call, so no other leader has begun to count the lease.
+        let stored = queue.during_turn(queue.stored(batch)).await;
+        stored.ok_or_else(not_led)?;
+        Ok(true)
+    }
+
     fn of_turn(&self, share: &str, turn: u64) -> Result<Arc<Queue>, Failure> {
         self.get(share)
             .filter(|queue| queue.turn.id == turn)

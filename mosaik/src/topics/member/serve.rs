@@ -135,6 +135,9 @@ async fn execute(replica: &TopicReplica, request: Request) -> Result<Vec<u8>, En
         Request::Queue(share, Call::Bell { turn, worker }) => {
             encode(replica.queues.bell(&share, turn, worker).await)
         }
+        Request::Queue(share, Call::Renew { turn, worker }) => {
+            encode(replica.queues.renew(&share, turn, worker).await)
+        }
         Request::Bury(share, offsets) => encode(Box::pin(bury(replica, &share, offsets)).await),
         Request::Postponed => {
             let now = replica.now();

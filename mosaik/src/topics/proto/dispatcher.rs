@@ -544,7 +544,7 @@ impl Dispatcher {
         self.batch().left.push(id);
     }
 
-    /// Records that a worker waits at the bell.
+    /// Records a call that is no report.
     pub(crate) fn note_call(&mut self, id: u64) {
         if let Some(worker) = self.workers.get_mut(&id)
             && matches!(worker.presence, Presence::Present | Presence::Silent)
@@ -553,6 +553,14 @@ impl Dispatcher {
             let demand = worker.demand;
             self.set_state(id, Presence::Present, demand);
         }
+    }
+
+    /// Handles a request for a lease. Returns the number of the batch that grants the lease, or `None` if the worker is
+    /// removed, or has not greeted this leader.
+    pub(crate) fn renew(&mut self, id: u64) -> Option<u64> {
+        self.note_call(id);
+        let is_present = self.workers.get(&id)?.is_present();
+        is_present.then(|| self.next_batch())
     }
 
     pub(crate) fn needs_bell(&self) -> bool {

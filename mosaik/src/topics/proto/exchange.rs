@@ -3,6 +3,9 @@
 //! A worker sends one [`Report`] at a time. The [`Answer`] brings jobs, and names the last report that a commit has followed. That
 //! commit has stored the report's results, and proves that the leader still led. So it grants a lease from the report's own time.
 //!
+//! On a slow link, an answer with large jobs can take longer than a lease. Meanwhile the worker gets its leases with
+//! [`Call::Renew`], on another line.
+//!
 //! A job leaves a worker only by that worker's word, or when the worker is removed from the stored register after a silence of
 //! [`LEASE`]. A new leader delivers nothing until each registered worker has greeted it, or is removed.
 //!
@@ -38,6 +41,8 @@ pub(crate) enum Call {
     Bell { turn: u64, worker: u64 },
     /// Returns whether the topic still has the messages up to this position.
     Continues(TopicPosition),
+    /// Waits for a commit. Returns whether that commit grants a lease from the time of this call.
+    Renew { turn: u64, worker: u64 },
 }
 
 /// One leader's time at one queue.

@@ -17,7 +17,7 @@ use crate::topics::state::share::StoredJob;
 /// A worker gives up this much of its lease, because its clock may be slower than the leader's.
 const DRIFT: Duration = Duration::from_millis(100);
 /// A worker with jobs renews a lease of this age.
-const RENEW: Duration = Duration::from_secs(1);
+pub(crate) const RENEW: Duration = Duration::from_secs(1);
 /// No job starts under an older lease.
 const STALE: Duration = Duration::from_secs(4);
 /// If the application asks for no job within this time, the unseen jobs go back.
@@ -400,8 +400,13 @@ impl WorkerJobs {
         }
     }
 
+    /// Takes a lease that begins at `start`, unless the worker has a later one.
+    pub(crate) fn grant(&mut self, start: Duration) {
+        self.granted = self.granted.max(Some(start));
+    }
+
     pub(crate) fn receive(&mut self, answer: Answer, now: Duration) {
-        self.granted = Some(answer.stored);
+        self.grant(answer.stored);
         self.unstored.retain(|(stamp, _)| *stamp > answer.stored);
         self.has_more |= answer.has_more;
         // The leader has sent these jobs before it knew of the unreported ends.

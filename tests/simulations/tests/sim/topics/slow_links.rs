@@ -1,6 +1,9 @@
 //! Topics and queues go at the pace of a slow link, and take no transfer for a failure.
 
-use std::time::Duration;
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use futures::stream;
 use mosaik::{
@@ -8,11 +11,15 @@ use mosaik::{
     topics::TopicMember,
 };
 
-use super::store::{Item, member, with_store};
+use super::{
+    queues::SHARE,
+    store::{Item, TOPIC, member, with_store},
+};
 use crate::outbox::site::Program;
 
 const SECOND: Duration = Duration::from_secs(1);
-const ROOMY: Program<TopicMember> = |seat| member(seat).retain_bytes(256 << 20).join();
+const ROOMY: Program<TopicMember> =
+    |seat| member(seat).retain_bytes(256 << 20).queues([SHARE]).join();
 
 fn limit_links(world: &World, bytes_per_second: u64) {
     world.set_conditions(Conditions {
@@ -82,4 +89,42 @@ fn import_at_8_mbit_keeps_topic_online() {
 #[ignore = "heavy"]
 fn import_at_1_mbit_keeps_topic_online() {
     check_import(125_000, 40);
+}
+
+/// Each job needs ten seconds on the link, which is longer than a lease. Each handler runs during the next job's transfer.
+#[test]
+#[ignore = "long"]
+fn large_jobs_at_1_mbit_run_once() {
+    with_store(1, ROOMY, async |topic| {
+        for number in 1..=3 {
+            topic.producer.send(large(number, 1_200_000)).await.unwrap();
+        }
+        limit_links(&topic.world, 125_000);
+        let steps = Arc::new(Mutex::new(Vec::new()));
+        let record = steps.clone();
+        let worker = topic.reader().share(SHARE).tries(1);
+        let running = worker.run(2, move |item, _| {
+            let record = record.clone();
+            async move {
+                record.lock().unwrap().push(("start", item.number));
+                tokio::time::sleep(9 * SECOND).await;
+                record.lock().unwrap().push(("end", item.number));
+                anyhow::Ok(())
+            }
+        });
+        let desk = topic.world.host("desk");
+        desk.spawn(async move { running.await.unwrap() });
+
+        let operator = topic.orders();
+        let queue = loop {
+            let queue = operator.get(TOPIC).await.unwrap().shares.remove(0);
+            if queue.open == 0 {
+                break queue;
+            }
+            topic.pass(5).await;
+        };
+        assert_eq!(queue.dead_letters, 0);
+        let expected = (1..=3).flat_map(|number| [("start", number), ("end", number)]);
+        assert_eq!(*steps.lock().unwrap(), Vec::from_iter(expected));
+    });
 }
