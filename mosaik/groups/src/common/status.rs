@@ -60,6 +60,8 @@ pub struct ReplicaStatus {
     pub behind: u64,
     /// Whether this member has yet to apply entries that were committed when it joined.
     pub joining: bool,
+    /// Whether this member advances in the log, but is too far behind to serve calls.
+    pub lags: bool,
     /// Whether the group is quiesced.
     pub resting: bool,
     /// The heartbeat and election timeouts.

@@ -7,7 +7,15 @@
 //! The observer stores the entries in its own log. To become a member, the observer starts Raft on
 //! that log, so no entry is sent twice.
 
-use std::{io, pin::pin, sync::Arc, time::Duration};
+use std::{
+    io,
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use futures::FutureExt as _;
 use mosaik_base::{
@@ -15,7 +23,7 @@ use mosaik_base::{
     rt::{self, Instant, watch},
     wire,
 };
-use mosaik_net::transport::{CloseCode, Halves, Link, LinkError, within};
+use mosaik_net::transport::{CloseCode, Halves, Link, LinkError};
 use serde::{Deserialize, Serialize};
 use tokio::task::coop::{consume_budget, unconstrained};
 use tracing::debug;
@@ -30,6 +38,7 @@ use crate::{
     message::peer::{GroupHeader, Kind},
     proto::{
         compaction::{Compaction, Limits, STEP_PAUSE},
+        health::Fault,
         log_id::LogId,
     },
     raft::{Contradiction, RaftMachine, can_share_log},
@@ -46,7 +55,7 @@ use crate::{
 const TICK: Duration = Duration::from_secs(1);
 /// How late a keep-alive may be, besides two round trips, before the observer picks the next source.
 const LATE: Duration = Duration::from_millis(400);
-/// How long a source may take for one frame that has begun to arrive.
+/// How long a source may send no byte of a frame that has begun to arrive.
 const SILENCE: Duration = Duration::from_secs(4);
 /// How long an observer stays with a source that is not online.
 const PATIENCE: Duration = Duration::from_millis(250);
@@ -131,7 +140,7 @@ pub(crate) struct FollowStatus {
     /// Set if the source lacks a quorum.
     pub(crate) no_quorum: Option<MissingQuorum>,
     /// Why the state does not advance, although the source may have a quorum.
-    pub(crate) trouble: Option<&'static str>,
+    pub(crate) trouble: Option<Fault>,
     /// Set if the group has lost entries that this observer has applied. The observer has then stopped.
     pub(crate) contradiction: Option<Contradiction>,
 }
@@ -425,10 +434,7 @@ impl Stay {
         let is_behind = self
             .busy_since
             .is_some_and(|since| since.elapsed() > BEHIND);
-        set_trouble(
-            reported,
-            is_behind.then_some("this node is too slow for the log"),
-        );
+        set_trouble(reported, is_behind.then_some(Fault::Behind));
         let frame = match waiting {
             Some(frame) => Ok(frame),
             None => rt::timeout(quiet, link.rx.recv()).await,
@@ -436,8 +442,9 @@ impl Stay {
         match frame {
             Ok(frame) => frame?.ok_or(LinkError::Truncated),
             Err(_) if link.rx.is_within_frame() => {
-                set_trouble(reported, Some("the entries of its source arrive slowly"));
-                receive(link).await
+                set_trouble(reported, Some(Fault::Behind));
+                link.rx.wait_for_frame(SILENCE, || ()).await?;
+                link.rx.answer().await
             }
             Err(_) => Err(LinkError::TIMED_OUT),
         }
@@ -510,7 +517,9 @@ async fn follow(
                 watched(follower.copy_if_behind(source), reported).await?;
             }
             Frame::Snapshot(header) => {
-                watched(follower.snapshot(&mut link, header), reported).await?
+                let has_moved = AtomicBool::new(false);
+                let installed = follower.snapshot(&mut link, header, &has_moved);
+                watched_transfer(installed, &has_moved, reported).await?
             }
             Frame::Contradicts(theirs)
                 if let Some(ours) = follower.machine.last()
@@ -530,22 +539,36 @@ async fn follow(
     }
 }
 
-async fn receive(link: &mut Link<(), Frame>) -> Result<Frame, LinkError> {
-    within(SILENCE, link.rx.answer()).await
-}
-
 /// Awaits `work`. If that takes long, the observer is offline until it asks for the next frame.
 async fn watched<T>(work: impl Future<Output = T>, reported: &watch::Sender<FollowStatus>) -> T {
     let mut work = Box::pin(work);
     if let Ok(done) = rt::timeout(STALLED, &mut work).await {
         return done;
     }
-    let why = "this node does not advance in the log; its disk or a command may be stuck";
-    set_trouble(reported, Some(why));
+    set_trouble(reported, Some(Fault::Stalled));
     work.await
 }
 
-fn set_trouble(reported: &watch::Sender<FollowStatus>, why: Option<&'static str>) {
+/// Like [`watched`], for work that sets `has_moved` whenever bytes arrive. While they do, the observer only lags.
+async fn watched_transfer<T>(
+    work: impl Future<Output = T>,
+    has_moved: &AtomicBool,
+    reported: &watch::Sender<FollowStatus>,
+) -> T {
+    let mut work = Box::pin(work);
+    loop {
+        if let Ok(done) = rt::timeout(STALLED, &mut work).await {
+            return done;
+        }
+        let fault = match has_moved.swap(false, Relaxed) {
+            true => Fault::Behind,
+            false => Fault::Stalled,
+        };
+        set_trouble(reported, Some(fault));
+    }
+}
+
+fn set_trouble(reported: &watch::Sender<FollowStatus>, why: Option<Fault>) {
     reported.send_if_modified(|status| std::mem::replace(&mut status.trouble, why) != why);
 }
 
@@ -631,6 +654,7 @@ impl Follower<'_> {
         &mut self,
         link: &mut Link<(), Frame>,
         header: SnapshotHeader,
+        has_moved: &AtomicBool,
     ) -> Result<(), FollowError> {
         let replica = self.replica;
         let sound =
@@ -640,8 +664,10 @@ impl Follower<'_> {
         }
         let numbers = 0..header.chunks;
         let mut receiving = replica.store().receive(header).await?;
+        let on_progress = || has_moved.store(true, Relaxed);
         // An observer has other sources, so it gives up on a silent one sooner than a follower does.
-        let received = chunks::receive(&mut receiving, numbers, &mut link.rx, SILENCE).await;
+        let received =
+            chunks::receive(&mut receiving, numbers, &mut link.rx, SILENCE, on_progress).await;
         received.map_err(|error| match error {
             ReceiveError::Link(error) => FollowError::Link(error),
             ReceiveError::Store(error) => FollowError::Io(error),

@@ -96,7 +96,8 @@ pub(super) async fn fetch(
     let header = header.map_err(broken)?.ok_or(io::ErrorKind::NotFound)?;
     let numbers = 0..header.chunks;
     let mut receiving = store.receive(header).await?;
-    let received = chunks::receive(&mut receiving, numbers, &mut link.rx, STALL_TIMEOUT).await;
+    let received =
+        chunks::receive(&mut receiving, numbers, &mut link.rx, STALL_TIMEOUT, || ()).await;
     received.map_err(|error| match error {
         ReceiveError::Link(error) => broken(error),
         ReceiveError::Store(error) => error,

@@ -31,8 +31,8 @@ const BEHIND_AFTER: u32 = 6;
 const PROBATION: u32 = 20;
 /// Maximum number of earlier ends of the log that are tracked for one member.
 const MAX_GOALS: usize = 2 * BEHIND_AFTER as usize;
-/// The likely cause if a member stalls or lags.
-const SLOW_CAUSE: &str = "its disk or a command may be stuck";
+/// The likely cause if a member stalls.
+const STALL_CAUSE: &str = "its disk or a command may be stuck";
 
 /// The facts that a member sends to the other writers when they change. A healthy member on one site has
 /// the default, and sends nothing.
@@ -74,7 +74,7 @@ impl Fault {
         match self {
             Self::Silent => "does not answer",
             Self::Stalled => "does not advance in the log",
-            Self::Behind => "is too slow for the log",
+            Self::Behind => "lags behind the log",
         }
     }
 }
@@ -84,11 +84,28 @@ pub(crate) fn blame_leader(leader: MemberId, fault: Fault) -> String {
     let blame = format!("the leader {} {}", leader.peer.short(), fault.describe());
     match fault {
         Fault::Silent => blame,
-        Fault::Stalled | Fault::Behind => format!("{blame}; {SLOW_CAUSE}"),
+        Fault::Stalled => format!("{blame}; {STALL_CAUSE}"),
+        Fault::Behind => format!("{blame}; its disk or its commands may be slow"),
+    }
+}
+
+/// Says why this member is offline, although its group works.
+pub(crate) fn blame_self(fault: Fault) -> String {
+    let blame = format!("this member {}", fault.describe());
+    match fault {
+        Fault::Silent => blame,
+        Fault::Stalled => format!("{blame}; {STALL_CAUSE}"),
+        Fault::Behind => format!("{blame}, and is catching up"),
     }
 }
 
 impl Verdict {
+    /// Whether the group works, and the follower `me` only has to catch up.
+    pub(crate) fn only_lags(&self, me: MemberId, leader: MemberId) -> bool {
+        let works = !self.lacks_majority && !self.failing.contains_key(&leader);
+        works && self.failing.get(&me) == Some(&Fault::Behind)
+    }
+
     /// Why this verdict keeps the member `me` from serving calls, if it does.
     pub fn obstacle(&self, me: MemberId, leader: MemberId) -> Option<String> {
         let name = leader.peer.short();
@@ -106,7 +123,7 @@ impl Verdict {
             (Some(Fault::Silent), _) => {
                 format!("the leader {name} gets no answer from this member")
             }
-            (Some(fault), _) => format!("this member {}; {SLOW_CAUSE}", fault.describe()),
+            (Some(fault), _) => blame_self(*fault),
             (None, Some(fault)) => blame_leader(leader, *fault),
             (None, None) => return None,
         })
@@ -282,6 +299,10 @@ impl Monitor {
                 late.insert(*member);
             }
             let is_silent = *member != me && has_passed(track.contact + lease * SILENT_AFTER);
+            if is_silent {
+                // A member that is away gets no entries, so a stall counts only from its return.
+                track.waits_since = None;
+            }
             let slowness = track.judge_pace(now, lease, &mut has_passed);
             let fault = is_silent.then_some(Fault::Silent).or(slowness);
             let is_unconfirmed = *member == me

@@ -2,8 +2,8 @@
 //!
 //! The leader offers a snapshot, and sends it from the first chunk that the receiver lacks. The
 //! receiver installs the snapshot and answers. A retry of the same snapshot resumes where the
-//! transfer broke. The stream provides flow control. Every wait for the peer is limited to
-//! [`STALL_TIMEOUT`].
+//! transfer broke. The stream provides flow control. The receiver reports its progress, and either
+//! side gives up after [`STALL_TIMEOUT`] without any.
 
 use std::{pin::pin, time::Duration};
 
@@ -15,12 +15,13 @@ use openraft::{
     raft::SnapshotResponse,
     type_config::alias::{SnapshotMetaOf, SnapshotOf},
 };
+use tokio::sync::Notify;
 
 use super::{
     network::{CallError, NetworkContext, Purpose, open},
     serve::{self, Opened, ServeError, Server},
     types::{self, RaftVote, Types},
-    wire::{self, CHUNK_FRAME, OFFER_FRAME, Offer, OfferAnswer, ProtocolViolation},
+    wire::{self, CHUNK_FRAME, OFFER_FRAME, Offer, OfferAnswer, ProtocolViolation, RECEIVING},
 };
 use crate::{
     snapshot::{
@@ -81,23 +82,35 @@ async fn transfer(
     let first = match recv_answer(&mut link.rx).await? {
         OfferAnswer::From(first) if first <= header.chunks => first,
         OfferAnswer::Done(vote) => return Ok(vote),
-        OfferAnswer::From(_) | OfferAnswer::Working => return Err(ProtocolViolation::Answer.into()),
+        OfferAnswer::From(_) | OfferAnswer::Working | OfferAnswer::Receiving => {
+            return Err(ProtocolViolation::Answer.into());
+        }
     };
     let transfer = shared.store.transfers().send(to, header);
     let mut link = link.cast::<(), OfferAnswer>(CHUNK_FRAME);
-    match chunks::send(&shared.store, snapshot, first, &mut link.tx).await {
+    let sent = chunks::send(&shared.store, snapshot, first, &mut link.tx);
+    // Other errors of the sender are left to the receiver, whose answer gives the reason why it has stopped reading.
+    let vote = tokio::select! {
+        biased;
         // openraft retries with the current snapshot.
-        Err(SendError::Damaged) => return Err(CallError::Damaged),
-        // If the receiver stopped reading, its answer gives the reason.
-        Ok(()) | Err(SendError::Link(_)) => {}
-    }
+        Err(SendError::Damaged) = sent => return Err(CallError::Damaged),
+        vote = installed(shared, to, &mut link.rx) => vote?,
+    };
+    transfer.complete();
+    Ok(vote)
+}
+
+/// Follows the receiver's progress, and returns its vote after the install.
+async fn installed(
+    shared: &NetworkContext,
+    to: MemberId,
+    rx: &mut LinkReceiver<OfferAnswer>,
+) -> Result<Vote, CallError> {
     loop {
-        match recv_answer(&mut link.rx).await? {
+        match recv_answer(rx).await? {
+            OfferAnswer::Receiving => shared.heartbeat.last_transfer.note(to, rt::now()),
             OfferAnswer::Working => {}
-            OfferAnswer::Done(vote) => {
-                transfer.complete();
-                return Ok(vote);
-            }
+            OfferAnswer::Done(vote) => return Ok(vote),
             OfferAnswer::From(_) => return Err(ProtocolViolation::Answer.into()),
         }
     }
@@ -176,7 +189,24 @@ async fn receive(
     let mut receiving = server.store.receive(header).await?;
     let first = receiving.next();
     tx.send(&OfferAnswer::From(first)).await?;
-    let received = chunks::receive(&mut receiving, first..count, rx, STALL_TIMEOUT).await;
+    let progress = Notify::new();
+    let received = {
+        let on_progress = || progress.notify_one();
+        let received =
+            chunks::receive(&mut receiving, first..count, rx, STALL_TIMEOUT, on_progress);
+        let mut received = pin!(received);
+        loop {
+            let is_due = async {
+                rt::sleep(RECEIVING).await;
+                progress.notified().await;
+            };
+            tokio::select! {
+                biased;
+                received = &mut received => break received,
+                () = is_due => tx.send(&OfferAnswer::Receiving).await?,
+            }
+        }
+    };
     received.map_err(|error| match error {
         ReceiveError::Link(LinkError::TIMED_OUT) => ServeError::Late,
         ReceiveError::Link(error) => error.into(),

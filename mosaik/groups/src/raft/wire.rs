@@ -155,6 +155,8 @@ pub(super) enum OfferAnswer {
     /// The snapshot was installed, was not needed, or was refused because of a higher vote. Carries
     /// the receiver's vote.
     Done(Vote),
+    /// Further bytes have arrived since the last answer.
+    Receiving,
 }
 
 /// A buffer of frames to be written to a stream.

@@ -1,8 +1,8 @@
 //! Moves the chunks of a snapshot over a stream: to a follower, to an observer, or to a member that needs a copy.
 //!
 //! Those protocols differ in how they agree on the snapshot's header and on the first chunk. From there on, each chunk is
-//! one frame without an encoding, so it is sent without a copy. A transfer may take any time, but fails once a single
-//! chunk stalls.
+//! one frame without an encoding, so it is sent without a copy. A transfer may take any time, but the receiver gives up
+//! once no byte arrives for a while.
 
 use std::{io, ops::Range, time::Duration};
 
@@ -10,8 +10,10 @@ use mosaik_net::transport::{CloseCode, LinkError, LinkReceiver, LinkSender, with
 
 use super::{format::Snapshot, receive::Receiving, store::SnapshotStore};
 
-/// How long one chunk may take.
+/// How long a transfer may make no progress.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a sender waits for room for one chunk. It cannot see single bytes leave, so this allows for 4 KiB a second.
+const SEND_TIMEOUT: Duration = Duration::from_secs(64);
 
 #[derive(Debug)]
 pub(crate) enum SendError {
@@ -48,21 +50,25 @@ pub(crate) async fn send<T>(
             store.report_damage();
             return Err(SendError::Damaged);
         };
-        let sent = within(STALL_TIMEOUT, tx.send_frame(chunk)).await;
+        let sent = within(SEND_TIMEOUT, tx.send_frame(chunk)).await;
         sent.map_err(SendError::Link)?;
     }
     Ok(())
 }
 
-/// Receives the chunks with the given numbers, each within `stall_timeout`.
+/// Receives the chunks with the given numbers, unless no byte arrives for `stall_timeout`. Calls `on_progress` whenever
+/// bytes arrive.
 pub(crate) async fn receive<T>(
     receiving: &mut Receiving,
     numbers: Range<u64>,
     rx: &mut LinkReceiver<T>,
     stall_timeout: Duration,
+    mut on_progress: impl FnMut(),
 ) -> Result<(), ReceiveError> {
     for number in numbers {
-        let frame = within(stall_timeout, rx.recv_frame()).await;
+        let arrived = rx.wait_for_frame(stall_timeout, &mut on_progress).await;
+        arrived.map_err(ReceiveError::Link)?;
+        let frame = rx.recv_frame().await;
         let chunk = frame.and_then(|frame| frame.ok_or(LinkError::Truncated));
         let chunk = chunk.map_err(ReceiveError::Link)?;
         // The store may hold the beginning from an interrupted transfer.

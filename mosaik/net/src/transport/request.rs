@@ -8,7 +8,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::debug;
 
-use super::{CloseCode, Connection, Halves, Link, LinkError, LinkReceiver, LinkSender};
+use super::{Arrival, CloseCode, Connection, Halves, Link, LinkError, LinkReceiver, LinkSender};
 
 /// Puts a time limit on steps of a link.
 pub fn within<T>(
@@ -45,6 +45,24 @@ impl<Tx: Serialize, Rx: DeserializeOwned> Link<Tx, Rx> {
     /// Continues the stream with other types of frames.
     pub fn cast<T: Serialize, R: DeserializeOwned>(self, limit: usize) -> Link<T, R> {
         Link::resume(self.into_halves(), limit)
+    }
+}
+
+impl<T> LinkReceiver<T> {
+    /// Waits until the next frame can be received, however long its transfer takes. Fails with
+    /// [`LinkError::TIMED_OUT`] if no byte arrives for the time `silence`. Calls `on_progress` whenever bytes arrive.
+    pub async fn wait_for_frame(
+        &mut self,
+        silence: Duration,
+        mut on_progress: impl FnMut(),
+    ) -> Result<(), LinkError> {
+        loop {
+            let arrival = within(silence, self.arrival(Duration::ZERO)).await?;
+            on_progress();
+            if arrival == Arrival::Whole {
+                return Ok(());
+            }
+        }
     }
 }
 

@@ -185,6 +185,9 @@ fn offline(
         Some(Unavailable::CommandsLost(_)) => (Code::CommandsLost, Alert::CommandsLost),
         Some(Unavailable::AwaitsRestore) => (Code::AwaitsRestore, Alert::GroupOffline),
         Some(Unavailable::NoQuorum { .. }) => (Code::NoQuorum, Alert::GroupOffline),
+        Some(Unavailable::NoProgress(_)) if status.replica.is_some_and(|replica| replica.lags) => {
+            (Code::MemberLags, Alert::MemberLags)
+        }
         None if group.is_catching_up && group.role != Role::Ended => {
             (Code::MemberLags, Alert::MemberLags)
         }

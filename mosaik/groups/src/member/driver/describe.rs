@@ -14,6 +14,7 @@ use crate::{
     },
     proto::{
         founding::{charter::CharterId, status::Status as Founding},
+        health::{Fault, blame_self},
         membership::{Membership, quorum},
     },
 };
@@ -52,6 +53,7 @@ pub(super) fn begin(
     let replica = running.map(|_| ReplicaStatus {
         behind: if is_current { 0 } else { behind },
         joining: !is_caught_up && !superseded,
+        lags: unavailable.is_some() && only_lags(host, health, leader),
         ..ReplicaStatus::default()
     });
     let mut problems = Problems::default();
@@ -207,15 +209,26 @@ fn why_unavailable(
         .map(|running| running.followed())
         .unwrap_or_default();
     let is_left = followed.leader.is_none() && followed.last_leader.is_some();
-    let left = is_left.then_some("its source is not online");
-    if let Some(why) = followed.trouble.or(left) {
-        return Some(Unavailable::NoProgress(why.into()));
+    let left = is_left.then(|| "its source is not online".into());
+    if let Some(why) = followed.trouble.map(blame_self).or(left) {
+        return Some(Unavailable::NoProgress(why));
     }
     match leader.filter(|leader| *leader == me || host.member().is_connected(leader)) {
         Some(leader) => health
             .why_no_progress(host, leader)
             .map(Unavailable::NoProgress),
         None => Some(Unavailable::NoLeader { cause: None }),
+    }
+}
+
+/// Whether the replica advances, and is only too far behind to serve calls.
+fn only_lags(host: &Host, health: &Checkup, leader: Option<MemberId>) -> bool {
+    match host
+        .running()
+        .and_then(|running| running.followed().trouble)
+    {
+        Some(fault) => fault == Fault::Behind,
+        None => leader.is_some_and(|leader| health.only_lags(host, leader)),
     }
 }
 

@@ -291,6 +291,17 @@ impl Checkup {
         inherited.or_else(|| self.judged.verdict.obstacle(me, leader))
     }
 
+    /// Whether [`why_no_progress`](Self::why_no_progress) only says that this member has to catch up.
+    pub(super) fn only_lags(&self, host: &Host, leader: MemberId) -> bool {
+        let me = host.me();
+        match host.health_of(&leader) {
+            Some(health) if health.verdict.obstacle(me, leader).is_some() => {
+                health.verdict.only_lags(me, leader)
+            }
+            _ => self.judged.verdict.only_lags(me, leader),
+        }
+    }
+
     /// Whether a leader on another node vouches for its majority. This member then needs no connection to
     /// a majority itself.
     pub(super) fn is_vouched_for(&self, host: &Host, leader: MemberId) -> bool {

@@ -1,9 +1,9 @@
-//! A follower whose link is slower than the writes.
+//! A follower whose link is slower than the writes, or that catches up over a slow link.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use mosaik::sim::Conditions;
+use mosaik::{insight::Code, sim::Conditions};
 use mosaik_tests::{Fleet, Simulation, Wait, within};
 
 const MIB: u64 = 1024 * 1024;
@@ -70,4 +70,78 @@ fn lagging_follower_keeps_only_its_backlog() {
 #[ignore = "heavy"]
 fn follower_beyond_the_limit_gets_a_snapshot() {
     check(MIB, 330 * MIB, true);
+}
+
+/// What a member lacks when its link turns slow.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Backlog {
+    Entries,
+    Snapshot,
+}
+
+/// A member returns over a link of 1 Mbit/s, on which one entry needs 6 s. Health must say that it lags, and nothing else.
+fn check_catch_up(is_voter: bool, backlog: Backlog) {
+    Simulation::DEFAULT.run(async |world| {
+        let mut fleet = Fleet::new(world, 4, |host, hosts| {
+            host.builder("slow", hosts).data_dir("/data")
+        });
+        fleet.start_all().await;
+        let mut members: Vec<_> = fleet.nodes[..3].iter().map(Screen::join).collect();
+        members.push(Screen::observe(&fleet.nodes[3]));
+        within(members[0].when().online().voters(3)).await;
+        within(members[3].when().online()).await;
+        let leader = members.iter().position(|member| member.is_leader());
+        let leader = leader.unwrap();
+        let late = if is_voter { (leader + 1) % 3 } else { 3 };
+        fleet.hosts[late].crash().await;
+        for _ in 0..3 {
+            let frame = Bytes::from(vec![7; 750_000]);
+            members[leader].draw(frame).await.unwrap();
+        }
+        if backlog == Backlog::Snapshot {
+            let compacted = fleet.nodes[leader].groups().compact("frame buffer", None);
+            compacted.await.unwrap();
+        }
+        let thin = Conditions {
+            bandwidth: Some(125_000),
+            ..Conditions::lan()
+        };
+        world.set_conditions(thin);
+        fleet.hosts[late].restart().await;
+        let node = fleet.start(late).await;
+        let member = match is_voter {
+            true => Screen::join(&node),
+            false => Screen::observe(&node),
+        };
+
+        let began = world.elapsed();
+        let mut lagging = 0;
+        while member.version() < members[leader].version() {
+            let health = node.health();
+            assert!(!health.to_string().contains("stuck"), "{health}");
+            assert!(
+                world.elapsed() < began + Duration::from_secs(25),
+                "{health}"
+            );
+            let mut codes = health.problems.iter().map(|problem| problem.code);
+            lagging += u32::from(codes.any(|code| code == Code::MemberLags));
+            world.sleep(Duration::from_millis(500)).await;
+        }
+        assert!(lagging >= 8, "{lagging}");
+        within(member.when().online()).await;
+    });
+}
+
+#[test]
+#[ignore = "heavy"]
+fn voter_on_slow_link_catches_up_without_blame() {
+    check_catch_up(true, Backlog::Entries);
+    check_catch_up(true, Backlog::Snapshot);
+}
+
+#[test]
+#[ignore = "heavy"]
+fn observer_on_slow_link_catches_up_without_blame() {
+    check_catch_up(false, Backlog::Entries);
+    check_catch_up(false, Backlog::Snapshot);
 }
