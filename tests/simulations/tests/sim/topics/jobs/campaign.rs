@@ -3,6 +3,8 @@
 //! - Each job is finished or buried, and only a rejected job is buried.
 //! - Once a try counts as `still_working`, no earlier try of its key does.
 //! - A try counts only after the earlier jobs of its key have ended.
+//!
+//! On slow links, some jobs are so large that entries, snapshots and answers to workers take seconds.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,7 +15,7 @@ use std::{
 
 use mosaik::{
     Network,
-    sim::{Campaign, Host, Nemesis, Schedule, World},
+    sim::{Campaign, Conditions, Host, Nemesis, Schedule, World},
     streams::Job,
     topics::operator::Operator,
 };
@@ -35,19 +37,33 @@ const KEYS: u64 = 6;
 const POLL: Duration = Duration::from_millis(20);
 const WAIT: Wait = Wait::secs(180).every_millis(500);
 
+#[derive(Clone, Copy, PartialEq)]
+enum Links {
+    Fast,
+    /// All links have 1 Mbit/s, unless a fault changes them.
+    Slow,
+}
+
 #[test]
 #[ignore = "long"]
 fn tries_of_a_key_never_overlap() {
-    campaign(campaign_seeds(1..3));
+    campaign(campaign_seeds(1..3), Links::Fast);
+}
+
+#[test]
+#[ignore = "heavy"]
+fn tries_of_a_key_never_overlap_on_slow_links() {
+    campaign(campaign_seeds(1001..1003), Links::Slow);
 }
 
 #[test]
 #[ignore = "longest"]
 fn longest_tries_of_a_key_never_overlap() {
-    campaign(campaign_seeds(3..300));
+    campaign(campaign_seeds(3..300), Links::Fast);
+    campaign(campaign_seeds(1003..1100), Links::Slow);
 }
 
-fn campaign(seeds: Range<u64>) {
+fn campaign(seeds: Range<u64>, links: Links) {
     // Some faults outlast a lease.
     let nemesis = Nemesis {
         pause: 4,
@@ -63,13 +79,20 @@ fn campaign(seeds: Range<u64>) {
         .run(|world, schedule| {
             world.set_limit(Duration::from_secs(600));
             world.require_equal_replicas();
-            world.run(Box::pin(scenario(world, schedule)));
+            if links == Links::Slow {
+                world.set_conditions(Conditions {
+                    bandwidth: Some(125_000),
+                    ..Conditions::lan()
+                });
+            }
+            world.run(Box::pin(scenario(world, schedule, links)));
         });
 }
 
-async fn scenario(world: &World, schedule: &Schedule) {
+async fn scenario(world: &World, schedule: &Schedule, links: Links) {
     let run = Arc::new(Run {
         world: world.clone(),
+        links,
         records: Mutex::default(),
     });
     for (at, host) in world.hosts().iter().enumerate() {
@@ -81,7 +104,7 @@ async fn scenario(world: &World, schedule: &Schedule) {
         WAIT.until(|| run.records().tries > 0).await;
         schedule.carry_out(world).await;
     };
-    futures::join!(produce(world, &node), faults);
+    futures::join!(produce(world, &node, links), faults);
 
     WAIT.find("the end of all jobs", || {
         let open = Vec::from_iter((1..=jobs()).filter(|job| !run.records().ended.contains(job)));
@@ -106,13 +129,14 @@ async fn scenario(world: &World, schedule: &Schedule) {
 }
 
 /// The number of each job is its offset.
-async fn produce(world: &World, node: &Network) {
+async fn produce(world: &World, node: &Network, links: Links) {
     let producer = Item::producer(node);
     for number in 1..=jobs() {
+        let is_large = links == Links::Slow && number % 16 == 3;
         let item = || Item {
             key: number % KEYS,
             number,
-            filler: String::new(),
+            filler: "x".repeat(if is_large { 400_000 } else { 0 }),
         };
         let send = async || {
             let sent = producer.send_once(number, item()).await;
@@ -134,6 +158,7 @@ fn is_rejected(number: u64) -> bool {
 
 struct Run {
     world: World,
+    links: Links,
     records: Mutex<Records>,
 }
 
@@ -153,7 +178,11 @@ impl Run {
         let builder = host.builder("outboxes", &self.world.hosts());
         let node = builder.data_dir("data").build().await.unwrap();
         if at < MEMBERS {
-            Item::topic_builder(&node).founders(MEMBERS).join();
+            let topic = Item::topic_builder(&node).founders(MEMBERS);
+            match self.links {
+                Links::Fast => topic.join(),
+                Links::Slow => topic.retain_bytes(32 << 20).join(),
+            };
         }
         // No run of faults uses up this many tries.
         let builder = Item::consumer_builder(&node).share(SHARE).tries(100);
@@ -175,7 +204,11 @@ impl Run {
                 let mut records = self.records();
                 let own_try = *own_try.get_or_insert_with(|| records.begin_try(&job));
                 let holder = records.holders[&job.key];
-                assert_eq!(holder, own_try, "two tries hold the key of {:?}", *job);
+                assert_eq!(
+                    holder, own_try,
+                    "two tries hold the key of job {}",
+                    job.number
+                );
             } else if !is_stubborn {
                 return;
             }
@@ -205,7 +238,11 @@ impl Run {
 impl Records {
     fn begin_try(&mut self, job: &Item) -> u64 {
         let is_next = job.number <= KEYS || self.ended.contains(&(job.number - KEYS));
-        assert!(is_next, "{job:?} overtakes an earlier job of its key");
+        assert!(
+            is_next,
+            "job {} overtakes an earlier job of its key",
+            job.number
+        );
         self.tries += 1;
         self.holders.insert(job.key, self.tries);
         self.tries
