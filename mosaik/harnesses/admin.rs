@@ -9,9 +9,10 @@ use super::{
     MemberReport,
     message::{Envelope, ImportAnswer, ImportFrame, Reply},
     request::{
-        ChangeCharter, Compact, ExportState, ReadLastImport, ReadLog, Recover, Request, Steer,
-        UpgradeSchema, Verify,
+        ChangeCharter, Compact, ExportState, ReadLastImport, ReadLog, Recover, Request,
+        ReserveExport, Steer, UpgradeSchema, Verify,
     },
+    reserved_export::{Captured, ExportStep},
 };
 
 type Response<R> = <R as Request>::Response;
@@ -27,6 +28,9 @@ round_trips!(
     Reply<Response<ReadLastImport>>,
     Reply<Response<ExportState>>,
     Reply<Response<ReadLog>>,
+    Reply<Response<ReserveExport>>,
+    ExportStep,
+    Captured,
     ImportFrame,
     ImportAnswer,
 );
@@ -52,6 +56,9 @@ mosaik_base::fuzz::formats::pin_types! {
     "admin/response to a compaction": Response<Compact>,
     "admin/response with the last import": Response<ReadLastImport>,
     "admin/response to an export": Response<ExportState>,
+    "admin/response to a reservation": Response<ReserveExport>,
+    "admin/step of an export": ExportStep,
+    "admin/answer to a capture": Captured,
     "admin/response to a recording": Response<ReadLog>,
     "admin/answer during an import": ImportAnswer,
     "admin/frame of an import": ImportFrame,

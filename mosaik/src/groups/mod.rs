@@ -164,6 +164,8 @@ pub use mosaik_groups::supervisor::control::{TaskControl, TaskStep, Watchdog};
 #[doc(hidden)]
 pub use mosaik_groups::supervisor::resources::Resources;
 
+#[cfg(feature = "cli")]
+pub(crate) use admin::{Assurance, ReservedExport};
 pub(crate) use api::caller::{append, append_arguments, decode_all};
 pub(crate) use api::group::assert_loaded;
 pub(crate) use api::setters::setters;

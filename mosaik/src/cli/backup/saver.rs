@@ -20,7 +20,9 @@ use crate::{
         operator::{fields_at, fields_of},
         output::{note, printable},
     },
-    groups::{ExportError, ExportHeader, Exporting, MemberRole, Unavailable},
+    groups::{
+        Assurance, ExportError, ExportHeader, Exporting, MemberRole, ReservedExport, Unavailable,
+    },
     network::Network,
     outbox::operator::FieldKinds,
 };
@@ -82,11 +84,19 @@ impl Saver<'_> {
             .with_context(|| failed(group))
     }
 
-    pub(super) async fn export(
+    /// Waits until a member can clone its state at once.
+    pub(super) async fn reserve(
         self,
         group: &str,
         member: PeerId,
-    ) -> Result<Exporting, ExportError> {
+    ) -> Result<ReservedExport, Failure> {
+        let groups = self.network.groups();
+        let key = self.access.key(group);
+        let reserving = groups.reserve_export(group, member, key, self.topics.contains(&group));
+        reserving.await.map_err(classify)
+    }
+
+    async fn export(self, group: &str, member: PeerId) -> Result<Exporting, ExportError> {
         let groups = self.network.groups();
         let key = self.access.key(group);
         groups
@@ -183,7 +193,7 @@ impl Saver<'_> {
     }
 }
 
-fn failed(group: &str) -> String {
+pub(super) fn failed(group: &str) -> String {
     format!("cannot export `{}`", printable(group))
 }
 
@@ -202,15 +212,9 @@ async fn open(
         if skips_linked && is_linked(network, group, member).await? {
             return Ok(None);
         }
-        match saver.export(group, member).await {
-            Ok(exporting) if exporting.is_current() => Ok(Some(exporting)),
-            Ok(exporting) if exporting.is_contradicted() => Err(contradicted(member)),
-            Ok(_) => Err(Failure::Passing(anyhow!(
-                "no quorum confirms that its state is current; `--allow-stale` accepts the state"
-            ))),
-            Err(error @ ExportError::Refused(_)) => Err(Failure::Lasting(error.into())),
-            Err(error) => Err(Failure::Passing(error.into())),
-        }
+        let exporting = saver.export(group, member).await.map_err(classify)?;
+        check_current(exporting.assurance(), member)?;
+        Ok(Some(exporting))
     };
     match access.on_member(network, group, attempt).await {
         Err(Failure::Passing(_)) if allow_stale => {
@@ -226,6 +230,29 @@ async fn open(
             Ok(Some(opened.map_err(Failure::Lasting)?))
         }
         opened => Ok(opened?),
+    }
+}
+
+/// Has a member clone its state with all acknowledged writes.
+pub(super) async fn capture_current(reserved: &mut ReservedExport) -> Result<(), Failure> {
+    let assurance = reserved.capture().await.map_err(classify)?;
+    check_current(assurance, reserved.at())
+}
+
+fn check_current(assurance: Assurance, member: PeerId) -> Result<(), Failure> {
+    match assurance {
+        Assurance::Current => Ok(()),
+        Assurance::Contradicted => Err(contradicted(member)),
+        Assurance::Unconfirmed => Err(Failure::Passing(anyhow!(
+            "no quorum confirms that its state is current; `--allow-stale` accepts the state"
+        ))),
+    }
+}
+
+fn classify(error: ExportError) -> Failure {
+    match error {
+        ExportError::Refused(_) => Failure::Lasting(error.into()),
+        _ => Failure::Passing(error.into()),
     }
 }
 

@@ -13,7 +13,10 @@ use mosaik_base::{
 };
 use mosaik_groups::{
     common::error::Refusal,
-    machine::{image::ImageReader, recording::Position},
+    machine::{
+        image::{Image, ImageReader},
+        recording::Position,
+    },
     member::{local_member::LocalMember, replica::Replica, stopped::Stopped},
     proto::fencing,
     snapshot::{
@@ -184,15 +187,7 @@ impl Groups {
             return Ok(Exporting::new(at, start, ExportSource::Local(chunks)));
         }
         let (start, transfer) = Box::pin(member.open(ExportState { copies_files })).await?;
-        let start = start?;
-        if start.header.group != name {
-            return Err(Unanswered::Malformed("it exports another group".into()).into());
-        }
-        Ok(Exporting::new(
-            at,
-            start,
-            ExportSource::Peer(Box::new(transfer)),
-        ))
+        Exporting::from_peer(&name, at, start?, transfer)
     }
 
     /// Chooses the member to export from. Prefers online members, then the highest applied index.
@@ -241,7 +236,7 @@ pub struct Exporting {
 
 /// The member's knowledge of its state at the moment of the capture.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Assurance {
+pub(crate) enum Assurance {
     /// A quorum has confirmed that the state holds all acknowledged commands.
     Current,
     Unconfirmed,
@@ -263,6 +258,23 @@ impl Exporting {
             source,
             assurance: start.assurance,
         }
+    }
+
+    pub(super) fn from_peer(
+        group: &str,
+        at: PeerId,
+        start: ExportStart,
+        transfer: Transfer<(), Bytes>,
+    ) -> Result<Self, ExportError> {
+        if start.header.group != group {
+            return Err(Unanswered::Malformed("it exports another group".into()).into());
+        }
+        Ok(Self::new(at, start, ExportSource::Peer(Box::new(transfer))))
+    }
+
+    #[cfg(feature = "cli")]
+    pub(crate) fn assurance(&self) -> Assurance {
+        self.assurance
     }
 
     /// Whether a quorum has confirmed that the state holds every command that was acknowledged before the
@@ -385,20 +397,10 @@ pub(super) async fn send_stopped(
 
 async fn send_chunks(
     incoming: Incoming<'_>,
-    (start, mut chunks): (ExportStart, Chunks),
+    (start, chunks): (ExportStart, Chunks),
 ) -> Result<(), LinkError> {
-    let mut transfer = incoming.open::<ExportState>(Ok(start)).await?;
-    loop {
-        match chunks.next().await {
-            Ok(Some(chunk)) => transfer.send(&chunk).await?,
-            Ok(None) => return transfer.finish().await,
-            // The stream is not finished, so the operator notices the failure.
-            Err(error) => {
-                warn!(%error, "failed to read the state for an export");
-                return Ok(());
-            }
-        }
-    }
+    let transfer = incoming.open::<ExportState>(Ok(start)).await?;
+    chunks.send(transfer).await
 }
 
 /// Sends this member's log to an authorized operator, as a [`recording`].
@@ -466,9 +468,100 @@ fn check_whole(keeps_files: bool, copies_files: bool) -> Result<(), ExportRefuse
     }
 }
 
+pub(super) fn check_exportable(
+    member: &LocalMember,
+    replica: &Replica,
+    copies_files: bool,
+) -> Result<(), ExportRefused> {
+    check_whole(member.shared().program().keeps_files, copies_files)?;
+    replica.node().map(drop).ok_or(ExportRefused::Follower)
+}
+
+/// Gives a step of an export the time that a member has to prepare its state.
+pub(super) async fn in_time<T>(
+    step: impl Future<Output = Result<T, ExportRefused>>,
+) -> Result<T, ExportRefused> {
+    let late = || unavailable(&format_args!("not within {} s", IMAGE_TIMEOUT.as_secs()));
+    let done = rt::timeout(IMAGE_TIMEOUT, Box::pin(step)).await;
+    done.map_err(|_| late())?
+}
+
+fn unavailable(why: &dyn fmt::Display) -> ExportRefused {
+    ExportRefused::Image(why.to_string())
+}
+
+/// A clone of a running member's state. The caller holds the member's turn for an export until the clone is encoded.
+pub(super) struct Capture {
+    image: Image,
+    pub(super) assurance: Assurance,
+    /// The fingerprint of the group's schema before the clone.
+    layout: [u8; 32],
+    place: Option<ScratchPlace>,
+}
+
+impl Capture {
+    pub(super) async fn take(
+        member: &LocalMember,
+        replica: &Replica,
+    ) -> Result<Self, ExportRefused> {
+        let node = replica.node().ok_or(ExportRefused::Follower)?;
+        let has_caught_up = Box::pin(catch_up(member, replica)).await;
+        let layout = member.fingerprint().0;
+        // From here on, the image may hold values that a `compact` is to take off the disk.
+        let dir = replica.store().shared.dir.as_deref();
+        let place = dir.map(|dir| ScratchPlace::new(dir, member.shared().peer(), member.group()));
+        let image = node.image().await.map_err(|error| unavailable(&error))?;
+        let image = image.ok_or(ExportRefused::NoState)?;
+
+        let recorder = replica.comparison().recorder();
+        let assurance = if recorder.standing().is_wrong() {
+            Assurance::Contradicted
+        } else if has_caught_up && !recorder.is_behind() {
+            Assurance::Current
+        } else {
+            Assurance::Unconfirmed
+        };
+        Ok(Self {
+            image,
+            assurance,
+            layout,
+            place,
+        })
+    }
+
+    pub(super) async fn encode(
+        self,
+        member: &LocalMember,
+        replica: &Replica,
+    ) -> Result<(ExportStart, Chunks), ExportRefused> {
+        let version = self.image.last().index;
+        let parts = self.image.read_importable(self.place).await;
+        let parts = parts
+            // A snapshot fails likewise, and health reports that until the state is corrected.
+            .inspect_err(|_| replica.comparison().recorder().want_snapshot())
+            .map_err(|error| unavailable(&error))?;
+        if self.layout != member.fingerprint().0 {
+            return Err(unavailable(
+                &"the group has just switched its schema; try again",
+            ));
+        }
+        let header = ExportHeader {
+            group: member.shared().name().into(),
+            charter: *replica.charter_id().as_bytes(),
+            version,
+            layout: self.layout,
+            length: parts.len(),
+            floor: fencing::unimplied(replica.charter_id(), replica.epoch()),
+            non_exhaustive: (),
+        };
+        let assurance = self.assurance;
+        Ok((ExportStart { header, assurance }, Chunks::new(parts)))
+    }
+}
+
 /// The state of a member, chunk by chunk.
 #[derive(Debug)]
-struct Chunks {
+pub(super) struct Chunks {
     parts: ImageReader,
     /// The unsent remainder of the last part that was read.
     rest: Bytes,
@@ -488,52 +581,13 @@ impl Chunks {
         replica: &Replica,
         copies_files: bool,
     ) -> Result<(ExportStart, Self), ExportRefused> {
-        check_whole(local_member.shared().program().keeps_files, copies_files)?;
-        let node = replica.node().ok_or(ExportRefused::Follower)?;
-        let failed = |error: &dyn fmt::Display| ExportRefused::Image(error.to_string());
-        let has_caught_up = Box::pin(catch_up(local_member, replica)).await;
-        let layout = local_member.fingerprint().0;
-        let taken = async {
-            let recorder = replica.comparison().recorder();
-            let _turn = Box::pin(recorder.export_turn()).await;
-            // From here on, the image may hold values that a `compact` is to take off the disk.
-            let dir = replica.store().shared.dir.as_deref();
-            let me = local_member.shared().peer();
-            let place = dir.map(|dir| ScratchPlace::new(dir, me, local_member.group()));
-            let image = node.image().await.map_err(|error| failed(&error))?;
-            let image = image.ok_or(ExportRefused::NoState)?;
-            let version = image.last().index;
-            let assurance = if recorder.standing().is_wrong() {
-                Assurance::Contradicted
-            } else if has_caught_up && !recorder.is_behind() {
-                Assurance::Current
-            } else {
-                Assurance::Unconfirmed
-            };
-            let parts = image
-                .read_importable(place)
-                .await
-                // A snapshot fails likewise, and health reports that until the state is corrected.
-                .inspect_err(|_| recorder.want_snapshot())
-                .map_err(|error| failed(&error))?;
-            Ok((version, parts, assurance))
-        };
-        let late = || failed(&format_args!("not within {} s", IMAGE_TIMEOUT.as_secs()));
-        let taken = rt::timeout(IMAGE_TIMEOUT, taken).await;
-        let (version, parts, assurance) = taken.map_err(|_| late())??;
-        if layout != local_member.fingerprint().0 {
-            return Err(failed(&"the group has just switched its schema; try again"));
-        }
-        let header = ExportHeader {
-            group: local_member.shared().name().into(),
-            charter: *replica.charter_id().as_bytes(),
-            version,
-            layout,
-            length: parts.len(),
-            floor: fencing::unimplied(replica.charter_id(), replica.epoch()),
-            non_exhaustive: (),
-        };
-        Ok((ExportStart { header, assurance }, Self::new(parts)))
+        check_exportable(local_member, replica, copies_files)?;
+        in_time(async {
+            let _turn = Box::pin(replica.comparison().recorder().export_turn()).await;
+            let capture = Capture::take(local_member, replica).await?;
+            capture.encode(local_member, replica).await
+        })
+        .await
     }
 
     /// Restores the state from the files of a stopped member.
@@ -565,6 +619,20 @@ impl Chunks {
             None => Assurance::Unconfirmed,
         };
         Ok((ExportStart { header, assurance }, Self::new(parts)))
+    }
+
+    pub(super) async fn send(mut self, mut transfer: Transfer<Bytes, ()>) -> Result<(), LinkError> {
+        loop {
+            match self.next().await {
+                Ok(Some(chunk)) => transfer.send(&chunk).await?,
+                Ok(None) => return transfer.finish().await,
+                // The stream is not finished, so the operator notices the failure.
+                Err(error) => {
+                    warn!(%error, "failed to read the state for an export");
+                    return Ok(());
+                }
+            }
+        }
     }
 
     async fn next(&mut self) -> io::Result<Option<Bytes>> {

@@ -17,6 +17,7 @@
 //! - `report` defines the reports of members, [`own_report`] writes them, and [`ask`] collects them.
 //! - [`recover`] asks a member to recover from a lost quorum.
 //! - [`export`] and [`import`] transfer a state, and [`lift`] ends the wait for a restore.
+//! - [`reserved_export`] lets a backup choose the moment at which a state is captured.
 //! - [`recording`] sends a snapshot and the log after it.
 //! - [`steer`] moves a lead, retires a member, and drains a node.
 //! - [`line`](mod@line) and [`deletion`] carry the requests of higher layers.
@@ -44,6 +45,7 @@ mod recording;
 mod recover;
 mod report;
 mod request;
+mod reserved_export;
 mod schema;
 mod serve;
 mod steer;
@@ -69,6 +71,8 @@ pub(crate) use client::AskError;
 #[cfg(feature = "cli")]
 pub(crate) use log_stream::LogStream;
 pub(crate) use message::LastImport;
+#[cfg(feature = "cli")]
+pub(crate) use {export::Assurance, reserved_export::ReservedExport};
 
 pub(super) use ask::is_led;
 pub(super) use serve::serve;

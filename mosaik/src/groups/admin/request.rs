@@ -95,6 +95,7 @@ requests! {
     ListTimers => (),
     ReadLog => Result<LogStart, ExportRefused>,
     Delete => Bytes,
+    ReserveExport => Result<(), ExportRefused>,
 }
 
 impl AnyRequest {
@@ -102,7 +103,7 @@ impl AnyRequest {
     pub(super) fn reveals_state(&self) -> bool {
         matches!(
             self,
-            Self::ExportState(_) | Self::ReadLog(_) | Self::ListTimers(_)
+            Self::ExportState(_) | Self::ReserveExport(_) | Self::ReadLog(_) | Self::ListTimers(_)
         )
     }
 
@@ -164,6 +165,13 @@ pub(super) struct ReadLastImport;
 /// Asks for the state, which follows the response in chunks.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct ExportState {
+    /// Whether the operator also copies the files that the state lists.
+    pub(super) copies_files: bool,
+}
+
+/// Begins an export whose steps the operator orders one by one.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct ReserveExport {
     /// Whether the operator also copies the files that the state lists.
     pub(super) copies_files: bool,
 }

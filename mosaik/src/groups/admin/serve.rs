@@ -27,6 +27,7 @@ use super::{
     message::{Envelope, MAX_DELETION, MAX_REPORT, MAX_REQUEST, Rejection},
     own_report::own_report,
     request::{AnyRequest, Delete, Order, Steer},
+    reserved_export,
     steer::{self, NO_GROUP, Requester},
     timers,
 };
@@ -137,6 +138,9 @@ async fn serve_member(
         }
         // A transfer keeps its permit until it has ended.
         AnyRequest::ExportState(request) => export::send(member, request, admitted.incoming).await,
+        AnyRequest::ReserveExport(request) => {
+            reserved_export::serve(member, request, admitted.incoming).await
+        }
         AnyRequest::ImportState(_) => import::receive(member, admitted.incoming).await,
         AnyRequest::ListTimers(_) => timers::send(member, admitted.incoming).await,
         AnyRequest::ReadLog(request) => {

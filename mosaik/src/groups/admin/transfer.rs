@@ -16,15 +16,22 @@ pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct Transfer<Tx, Rx> {
     link: Link<Tx, Rx>,
     /// Held to keep the connection open.
-    _connection: PeerConnection,
+    connection: PeerConnection,
+    max_frame: usize,
 }
 
 impl<Tx: Serialize, Rx: DeserializeOwned> Transfer<Tx, Rx> {
     pub(super) fn new(connection: PeerConnection, halves: Halves, max_frame: usize) -> Self {
         Self {
             link: Link::resume(halves, max_frame),
-            _connection: connection,
+            connection,
+            max_frame,
         }
+    }
+
+    /// Continues the stream with frames of other types.
+    pub(super) fn retype<T: Serialize, R: DeserializeOwned>(self) -> Transfer<T, R> {
+        Transfer::new(self.connection, self.link.into_halves(), self.max_frame)
     }
 
     pub(super) async fn send(&mut self, frame: &Tx) -> Result<(), LinkError> {

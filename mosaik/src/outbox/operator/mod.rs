@@ -32,5 +32,5 @@ pub use view::{Condition, Message, OperatorError, OutboxView};
 pub(crate) use {
     super::state::lanes::split_lane,
     connection::FieldKinds,
-    positions::{Ends, SavedLink},
+    positions::{Ends, Partner, SavedLink},
 };

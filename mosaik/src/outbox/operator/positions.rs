@@ -1,7 +1,11 @@
 //! Reads both ends of the links among held groups, for the manifest of a backup.
 
 use futures::future::try_join_all;
-use mosaik_base::{compact::VecMap, id::keyed::group_name, status::OutboxStatus};
+use mosaik_base::{
+    compact::VecMap,
+    id::keyed::{self, group_name},
+    status::OutboxStatus,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{handle::Operator, view::OperatorError};
@@ -94,7 +98,36 @@ pub(crate) struct Ends {
     pub(crate) has_inbox: bool,
 }
 
+/// The other end of a link.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Partner<'a> {
+    Group(&'a str),
+    /// Any key of this keyed group, or of any keyed group if no lane names one yet.
+    Keys(Option<&'a str>),
+    /// Any group with an inbox, because the outbox has not found its receiver yet.
+    Unknown,
+}
+
 impl Ends {
+    /// The receivers of the outboxes, and the senders that the inbox knows.
+    pub(crate) fn partners(&self) -> Vec<Partner<'_>> {
+        let family_of = |outbox: &str| {
+            let lanes = self
+                .heads()
+                .filter(|head| split_lane(&head.name).0 == outbox);
+            let mut keys = lanes.filter_map(|lane| keyed::split(&lane.receiver));
+            keys.next().map(|(family, _)| family)
+        };
+        let receivers = self.heads().map(|head| match head.receiver.as_str() {
+            "" => Partner::Unknown,
+            TO_KEYS => Partner::Keys(family_of(&head.name)),
+            to => Partner::Group(to),
+        });
+        let inbox = self.listing.inbox.iter();
+        let senders = inbox.map(|((from, _), _)| Partner::Group(from));
+        receivers.chain(senders).collect()
+    }
+
     /// Whether the inbox has the same positions for these senders.
     pub(crate) fn agrees_with(&self, other: &Self, senders: &[&str]) -> bool {
         let [own, other] = [self, other].map(|ends| {

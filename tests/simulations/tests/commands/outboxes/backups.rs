@@ -1,11 +1,13 @@
 //! The groups of a backup fit together.
 
-use std::cell::Cell;
+use std::{cell::Cell, time::Duration};
 
 use futures::future::join_all;
 use mosaik::{
+    Ctx,
     insight::{Code, OutboxFlow},
-    outbox::{Inbox, operator::Condition},
+    outbox::{Destination, Inbox, Outbox, operator::Condition},
+    sim::Conditions,
 };
 use mosaik_tests::within;
 use serde::{Deserialize, Serialize, Serializer, ser::Error as _};
@@ -13,8 +15,8 @@ use serde::{Deserialize, Serialize, Serializer, ser::Error as _};
 use super::{Banks, Said};
 use crate::{
     remedies::until_green,
-    site::Start as _,
-    terminal::{run, simulate},
+    site::{Site, Start as _, machine},
+    terminal::{World, run, simulate, simulation},
 };
 
 impl Banks {
@@ -240,19 +242,73 @@ fn failed_or_interrupted_backup_releases_its_holds() {
         within(vault.set(CLOSED)).await.unwrap();
         let dir = site.path("backup");
         let mut backup = site.start(&["backup", &dir]);
-        // The backup has taken its holds by the time that its first export of the vault fails.
-        backup.err.expect("asking `vault` again").await;
-        backup.host.pause();
+        // A hold lasts only for a few round trips, so those must be slow.
+        let slow = Conditions {
+            latency: Duration::from_millis(200),
+            ..Conditions::default()
+        };
+        simulation().set_link(&backup.host, &machine(), Some(slow));
         site.until_flow("b0", OutboxFlow::Held).await;
         backup.interrupt();
-        backup.host.resume();
-        assert_eq!(run(backup).await.1, 130);
+        let (_, code, notes) = run(backup).await;
+        assert_eq!(code, 130);
+        assert!(!notes.concat().contains("were held"), "{notes:?}");
         assert_eq!(site.condition("b0").await, Condition::Open);
 
         site.run(1, &["backup", &dir, "--timeout", "2s"])
             .await
             .has("cannot export `vault`");
         assert_eq!(site.condition("b0").await, Condition::Open);
+    });
+}
+
+#[mosaik::group(name = "teller")]
+#[derive(Default)]
+struct Teller {
+    #[outbox(to = Vault::set)]
+    gates: Outbox<u64>,
+}
+
+#[mosaik::group]
+impl Teller {
+    #[command]
+    fn send(&mut self, ctx: &Ctx, gate: u64) {
+        self.gates.send(ctx, gate);
+    }
+}
+
+#[test]
+fn hold_covers_only_linked_groups_and_ends_before_the_encoding() {
+    simulate(async {
+        let mut site = Site::new(World::new("outboxes"));
+        let to_vault = Destination::<Vault>::new(|_, builder| builder.key("sesame"));
+        let node = site.add_node(site.durable().resource(to_vault)).await;
+        let site = Banks {
+            banks: Vec::new(),
+            site,
+        };
+        let teller = Teller::group_builder(&node).key("sesame").founders(1);
+        let teller = TellerGroup::from(teller.join());
+        let [vault, unrelated] = ["vault", "unrelated"].map(|name| {
+            let builder = Vault::group_builder(&node).named(name).key("sesame");
+            VaultGroup::from(builder.founders(1).join())
+        });
+        within(unrelated.set(1)).await.unwrap();
+        within(vault.set(CLOSED)).await.unwrap();
+        within(teller.when().online()).await;
+
+        let dir = site.path("backup");
+        let mut backup = site.start(&["backup", &dir]);
+        backup.err.expect("2 group(s) were held").await;
+        backup.err.expect("asking `vault` again").await;
+        // The vault can be encoded only once this message has arrived, so a link that is still held fails the backup.
+        within(teller.send(1)).await.unwrap();
+        Said::of(backup, 0)
+            .await
+            .has("2 group(s) were held")
+            .has("1 group(s) were held");
+        let verified = site.run(0, &["verify", &dir]).await;
+        assert!(!verified.all.contains("warning"), "{verified:?}");
     });
 }
 
