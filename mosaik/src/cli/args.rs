@@ -154,6 +154,7 @@ Examples:
   mosaik group resume orders --charter 6a28… resume a charter that has ended
   mosaik group export orders orders.export   write its state to a file
   mosaik group import orders orders.export   load that state into a newly founded group
+  mosaik group pause orders                  make its timers, leader tasks and outboxes wait
   mosaik group log orders                    print who has called which command, and when
   mosaik group timers orders --limit 20      list the timers that fire next
   mosaik group upgrade orders                switch to the new types that all members run
@@ -295,6 +296,12 @@ pub(super) enum Group {
     /// Take deleted and expired data off the disks of all members now, and shrink their files
     #[command(after_help = GROUP_EXAMPLES)]
     Compact(Compact),
+    /// Make the timers, leader tasks and outboxes of a group wait; its commands and queries still run
+    #[command(after_help = GROUP_EXAMPLES)]
+    Pause(Pause),
+    /// Let the timers, leader tasks and outboxes of a paused group continue
+    #[command(after_help = GROUP_EXAMPLES)]
+    Unpause(Pause),
     /// List the pending timers of a group, in the order in which they fire
     #[command(after_help = GROUP_EXAMPLES)]
     Timers(Timers),
@@ -541,6 +548,18 @@ pub(super) struct Compact {
 }
 
 #[derive(Debug, Args)]
+pub(super) struct Pause {
+    /// Name of the group, or `topic:NAME`; a keyed group stands for its directory and all keys that exist
+    pub(super) group: String,
+    #[command(flatten)]
+    pub(super) key: GroupKey,
+    #[command(flatten)]
+    pub(super) network: NetworkName,
+    #[command(flatten)]
+    pub(super) node: Node,
+}
+
+#[derive(Debug, Args)]
 pub(super) struct Repair {
     /// Name of the group or store
     pub(super) group: String,
@@ -649,6 +668,9 @@ pub(super) struct Import {
     pub(super) replace: bool,
     #[command(flatten)]
     pub(super) saving: super::replace::Saving,
+    /// Pause the group with the import, so that no timer, leader task or outbox runs before `mosaik group unpause`
+    #[arg(long)]
+    pub(super) paused: bool,
     /// Print a JSON object
     #[arg(long)]
     pub(super) json: bool,
@@ -844,6 +866,7 @@ impl Command {
             Self::Group(Group::Upgrade(args)) => args.node.verbose,
             Self::Group(Group::Compact(args)) => args.node.verbose,
             Self::Group(Group::Verify(args)) => args.node.verbose,
+            Self::Group(Group::Pause(args) | Group::Unpause(args)) => args.node.verbose,
             Self::Group(Group::Timers(args)) => args.node.verbose,
             Self::Group(Group::Repair(args)) => args.node.verbose,
             Self::Schema(args) => args.node.verbose,

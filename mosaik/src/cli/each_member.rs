@@ -1,4 +1,4 @@
-//! The common part of `mosaik group verify` and `mosaik group compact`, which print one result for each member of a group.
+//! The common part of `mosaik group verify`, `compact` and `pause`, which work on one group or on all keys of a keyed group.
 
 use futures::FutureExt as _;
 use mosaik_base::id::PeerId;

@@ -12,6 +12,7 @@ use super::{
     args::Import,
     export, keyed, node,
     output::{note, print, printable},
+    pause::note_paused,
     peers::settled,
     replace::{self, UNSAVED},
     signal::{End, Interrupt},
@@ -82,6 +83,7 @@ async fn import(network: &Network, args: &Import, export: Export) -> anyhow::Res
     }
     let importing = groups.import(export, Some(at), key, args.replace);
     let mut importing = importing.await.with_context(failed)?;
+    importing.set_pausing(args.paused);
     let version = transfer(&mut importing, &header, true).await?;
     if args.json {
         let imported = json!({
@@ -101,6 +103,9 @@ async fn import(network: &Network, args: &Import, export: Export) -> anyhow::Res
         args.group,
         args.file.display()
     ));
+    if args.paused {
+        note_paused(&args.group);
+    }
     Ok(())
 }
 

@@ -48,6 +48,7 @@ mod node;
 mod operator;
 mod outbox;
 mod output;
+mod pause;
 mod peers;
 mod publish;
 mod reach;

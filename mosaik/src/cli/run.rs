@@ -8,8 +8,8 @@ use tracing_subscriber::EnvFilter;
 
 use super::{
     args::{Cli, Command, Group},
-    beacon, charter, compact, completions, export, groups, import, output, peers, publish, recover,
-    schema,
+    beacon, charter, compact, completions, export, groups, import, output, pause, peers, publish,
+    recover, schema,
     signal::{End, INTERRUPTED, Interrupt},
     subscribe, timers, variables, verify, wait,
 };
@@ -100,6 +100,8 @@ pub(super) async fn dispatch(command: Command, interrupt: Interrupt) -> anyhow::
         Command::Group(Group::Wait(args)) => Box::pin(wait::run(args, &interrupt)).await,
         Command::Group(Group::Compact(args)) => Box::pin(compact::run(args, &interrupt)).await,
         Command::Group(Group::Verify(args)) => Box::pin(verify::run(args, &interrupt)).await,
+        Command::Group(Group::Pause(args)) => Box::pin(pause::run(args, true, &interrupt)).await,
+        Command::Group(Group::Unpause(args)) => Box::pin(pause::run(args, false, &interrupt)).await,
         Command::Group(Group::Timers(args)) => Box::pin(timers::run(args, &interrupt)).await,
         Command::Group(Group::Repair(args)) => Box::pin(verify::repair(args, &interrupt)).await,
         Command::Group(Group::Export(args)) => Box::pin(export::run(args, &interrupt)).await,

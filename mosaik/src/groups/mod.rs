@@ -217,7 +217,7 @@ pub(crate) mod turns {
     pub(crate) use super::api::{
         outage::{HAND_OVER, Outage, announce_end},
         transfer::to_next_voter,
-        turn::{Grant, Turn},
+        turn::{Grant, InPause, Turn},
         turn_task::{Body, TurnTask, caught},
     };
 }

@@ -123,4 +123,5 @@ codes! {
     DelayedOverdue = "delayed_overdue",
     ProtocolDiffers = "protocol_differs",
     VotersInMemory = "voters_in_memory",
+    GroupPaused = "group_paused",
 }

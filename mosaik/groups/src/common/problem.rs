@@ -51,6 +51,8 @@ pub enum GroupProblem {
     WaivedClass(String),
     /// A voter has no disk, although another writer has one.
     VotersInMemory,
+    /// An operator has paused the group.
+    Paused,
 }
 
 impl GroupProblem {
@@ -92,6 +94,7 @@ impl GroupProblem {
             Self::WaivedClass(class) => {
                 format!("the group admits members that require no ticket of class `{class}`").into()
             }
+            Self::Paused => "an operator has paused the group, so only its commands and queries run".into(),
             Self::VotersInMemory => {
                 "writers without a data directory vote, so an acknowledged command may be on no disk".into()
             }
@@ -114,6 +117,10 @@ impl Problems {
 
     pub fn iter(&self) -> impl Iterator<Item = &GroupProblem> {
         self.0.iter()
+    }
+
+    pub fn is_paused(&self) -> bool {
+        self.0.contains(&GroupProblem::Paused)
     }
 
     pub fn awaits_vote(&self) -> bool {

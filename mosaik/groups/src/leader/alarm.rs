@@ -165,7 +165,13 @@ impl Alarm {
             TASK_START
         };
         let opened = self.state.tasks.opened(permit.term);
-        let is_task_late = rt::timeout(patience, opened).await.is_err();
+        let mut facts = self.applied.watch_facts();
+        let is_task_late = tokio::select! {
+            biased;
+            // No task starts during a pause. It must not count as late, or the timers would not wait for it afterwards.
+            () = facts.wait_for(|facts| facts.is_paused).map(drop) => return,
+            opened = rt::timeout(patience, opened) => opened.is_err(),
+        };
         if self.state.tasks.is_loading() {
             // A task has got its turn meanwhile, and found the node loading.
             return;

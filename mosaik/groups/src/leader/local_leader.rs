@@ -73,6 +73,7 @@ impl LocalLeader {
             | Item::SwitchInPlace(_)
             | Item::Fire { .. }
             | Item::FireFairly { .. }
+            | Item::Pause(_)
             | Item::Hold(_) => Err(SubmitError::Malformed),
             _ if item.floor().is_some() => Err(SubmitError::Malformed),
             _ => self.admit(item, SupportedCommands::admit),
@@ -123,6 +124,13 @@ impl LocalLeader {
             known = progress.wait_for(has_begun) => known.ok()?.floor,
         };
         (self.node.term() == term).then(|| fencing::token(self.epoch.max(floor), term))
+    }
+
+    /// Waits until the applied state is not paused.
+    pub async fn until_unpaused(&self) {
+        let mut facts = self.applied.watch_facts();
+        // `self.applied` keeps the channel open.
+        drop(facts.wait_for(|facts| !facts.is_paused).await);
     }
 
     /// Issues a permit for the current term.

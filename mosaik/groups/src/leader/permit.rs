@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex};
 use mosaik_base::rt::lock;
 use tokio_util::sync::CancellationToken;
 
-use crate::machine::{Item, Step};
+use crate::machine::Item;
 
-/// The right to propose on one replica, in one term, until the next import.
+/// The right to propose on one replica, in one term, until the next import or pause.
 #[derive(Debug)]
 pub struct Permit {
     issuer: Permits,
@@ -33,9 +33,10 @@ impl Permits {
 
     /// Whether `item` may be the next item of the log in `term`. The last step of an import revokes all
     /// permits, because their tasks have read the state that the import replaces. So does a new floor, which
-    /// changes their token.
+    /// changes their token, and a pause, which their tasks must wait out.
     pub(super) fn pass(&self, item: &Item, permit: Option<&Permit>, term: u64) -> bool {
-        if matches!(item, Item::Import(step) if matches!(**step, Step::Finish { .. }))
+        if matches!(item, Item::Import(step) if step.is_finish())
+            || matches!(item, Item::Pause(true))
             || item.floor().is_some()
         {
             std::mem::take(&mut *lock(&self.0)).cancel();
@@ -51,6 +52,7 @@ impl Permits {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::machine::Step;
 
     #[test]
     fn permit_ends_with_term_or_import() {

@@ -333,6 +333,10 @@ impl Applier {
             }
             Item::Fire { leader, most } => self.fire((id, place), leader, most, false)?,
             Item::FireFairly { leader, most } => self.fire((id, place), leader, most, true)?,
+            Item::Pause(is_paused) => {
+                state.is_paused = is_paused;
+                ItemReply::Applied(Blob::default())
+            }
             Item::Hold(is_held) => {
                 state.schema.is_held = is_held;
                 self.machine.set_schema(&state.schema);
@@ -544,6 +548,10 @@ impl Applier {
         if self.state.superseded.is_some() {
             return Ok(ItemReply::Superseded);
         }
+        // The leader may have proposed this firing before it had applied the pause.
+        if self.state.is_paused {
+            return Ok(ItemReply::Applied(Blob::default()));
+        }
         let ctx = &self.context(id, place, leader);
         let index = id.index;
         self.last_command = Some(index);
@@ -619,6 +627,7 @@ impl Applier {
             superseded: state.superseded.is_some(),
             uptime: state.sessions.uptime(),
         };
+        let pauses = matches!(step, Step::FinishPaused { .. });
         let mut is_new = false;
         let taken = state.imports.take(step, context, |bytes| {
             let restored = self.machine.restore(bytes);
@@ -635,6 +644,7 @@ impl Applier {
         if is_new {
             self.machine.imported(*self.charter_id.as_bytes(), index);
             self.stray_completion = None;
+            state.is_paused |= pauses;
         }
         state.commands |= taken == ImportReply::Imported;
         taken
@@ -703,11 +713,17 @@ impl Applier {
         self.state.commands
     }
 
-    /// The pending timers. In a charter that has ended, none is ever due.
+    /// The pending timers. During a pause, and in a charter that has ended, none is due.
     pub(crate) fn timers(&self) -> TimerStatus {
         let mut timers = self.machine.timers().unwrap_or_default();
-        timers.next.take_if(|_| self.state.superseded.is_some());
+        if self.state.is_paused || self.state.superseded.is_some() {
+            timers.next = None;
+        }
         timers
+    }
+
+    pub(crate) fn is_paused(&self) -> bool {
+        self.state.is_paused
     }
 
     /// Takes the timers that have run in the last entry.

@@ -118,6 +118,8 @@ pub enum Item<B = Bytes> {
     /// Like `Switch`, for a state in which the leader has found no early values to reset. So each replica keeps the state
     /// that it has in memory, with any early value that a command has stored since.
     SwitchInPlace(Box<Switch>),
+    /// Makes the group's timers and leader tasks wait, or lets them continue.
+    Pause(bool),
 }
 
 impl<B> Item<B> {
@@ -324,6 +326,7 @@ impl<B> Item<B> {
             | Self::Hold(_)
             | Self::Fire { .. }
             | Self::FireFairly { .. }
+            | Self::Pause(_)
             | Self::Resume => None,
         }
     }
@@ -365,6 +368,7 @@ impl Item {
             | Self::Resume
             | Self::Fire { .. }
             | Self::FireFairly { .. }
+            | Self::Pause(_)
             | Self::Hold(_) => 0,
         }
     }

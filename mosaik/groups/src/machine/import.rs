@@ -51,9 +51,16 @@ pub enum Step {
         digest: [u8; 32],
         replace: bool,
     },
+    /// Like `Finish`, and also pauses the group, so that no timer or leader task ever runs on the imported state.
+    FinishPaused { id: ImportId },
 }
 
 impl Step {
+    /// Whether this step replaces the state.
+    pub fn is_finish(&self) -> bool {
+        matches!(self, Self::Finish { .. } | Self::FinishPaused { .. })
+    }
+
     /// The payload size in bytes.
     pub fn len(&self) -> usize {
         match self {
@@ -61,6 +68,7 @@ impl Step {
             Self::Begin { .. }
             | Self::BeginLarge { .. }
             | Self::Finish { .. }
+            | Self::FinishPaused { .. }
             | Self::Abandon { .. } => 0,
         }
     }
@@ -154,6 +162,7 @@ impl Imports {
         | Step::BeginLarge { id, .. }
         | Step::Chunk { id, .. }
         | Step::Finish { id }
+        | Step::FinishPaused { id }
         | Step::Abandon { id }) = step;
         // The importer may have missed the reply, and its retry must not replace the state again.
         if self.done == Some(id) {
@@ -204,10 +213,14 @@ impl Imports {
                 }
                 taken
             }
-            (Step::Finish { .. }, Some(known)) if known.received < known.length => {
+            (Step::Finish { .. } | Step::FinishPaused { .. }, Some(known))
+                if known.received < known.length =>
+            {
                 ImportReply::Upto(known.received)
             }
-            (Step::Finish { .. }, Some(_)) => self.finish(context, restore),
+            (Step::Finish { .. } | Step::FinishPaused { .. }, Some(_)) => {
+                self.finish(context, restore)
+            }
             (Step::Abandon { .. }, Some(_)) => {
                 self.incoming = None;
                 ImportReply::Unknown

@@ -57,6 +57,9 @@ pub(super) struct State {
     /// A snapshot holds this record in front of the other fields, unless it is the default.
     #[serde(skip)]
     pub(super) schema: SchemaState,
+    /// Whether an operator has made the timers and the leader tasks wait. From level 6 on, a snapshot holds this flag after `schema`.
+    #[serde(skip)]
+    pub(super) is_paused: bool,
 }
 
 /// Records that the charter has ended in favour of another charter, so the state no longer changes.
@@ -103,7 +106,8 @@ impl State {
         match self.schema.level {
             Level::V4 if self.schema == SchemaState::default() => wire::encode(self),
             Level::V4 => wire::encode(&(HAS_SCHEMA, &self.schema, self)),
-            level => wire::encode(&(level.number(), &self.schema, self)),
+            Level::V5 => wire::encode(&(Level::V5.number(), &self.schema, self)),
+            level => wire::encode(&(level.number(), &self.schema, self.is_paused, self)),
         }
     }
 
@@ -159,8 +163,17 @@ impl State {
             }
             _ => (SchemaState::default(), content),
         };
-        let (state, rest) = wire::decode_first(content)?;
-        Ok((Self { schema, ..state }, rest))
+        let (is_paused, content) = match schema.level >= Level::V6 {
+            true => wire::decode_first(content)?,
+            false => (false, content),
+        };
+        let (stored, rest) = wire::decode_first(content)?;
+        let state = Self {
+            schema,
+            is_paused,
+            ..stored
+        };
+        Ok((state, rest))
     }
 
     pub(super) fn matches_header(&self, header: &Header) -> bool {

@@ -157,7 +157,11 @@ impl Gateway {
         let is_sound = match item {
             Item::Open { peer } => *peer == self.client,
             // These items require an authenticated admin request.
-            Item::Import(_) | Item::Switch(_) | Item::SwitchInPlace(_) | Item::Hold(_) => false,
+            Item::Import(_)
+            | Item::Switch(_)
+            | Item::SwitchInPlace(_)
+            | Item::Hold(_)
+            | Item::Pause(_) => false,
             Item::Fire { .. } | Item::FireFairly { .. } => false,
             // No member would forward a larger item.
             _ => item

@@ -17,7 +17,7 @@ pub enum Level {
     V4 = 4,
     /// Version 0.1.5 adds the annex, and commands that need a level.
     V5 = 5,
-    /// Version 0.2.0 adds the [seal](super::seal), and a digest of the request for each idempotency key.
+    /// Version 0.2.0 adds the [seal](super::seal), a digest of the request for each idempotency key, and the pause.
     V6 = 6,
 }
 

@@ -83,6 +83,8 @@ pub struct Progress {
     /// See [`Applier::size_limit`].
     pub size_limit: Option<u64>,
     pub timers: TimerStatus,
+    /// Whether an operator has made the timers and the leader tasks wait.
+    pub(crate) is_paused: bool,
     /// The number of timers that have panicked, and a description of the latest.
     pub timer_panics: (u32, TimerPanic),
     /// Set if another charter has replaced this charter.
@@ -109,6 +111,7 @@ impl Progress {
         self.is_established() != other.is_established()
             || self.commands != other.commands
             || self.import != other.import
+            || self.is_paused != other.is_paused
             || self.timer_panics.0 != other.timer_panics.0
             || self.membership != other.membership
             || !(Arc::ptr_eq(&self.used, &other.used) || self.used == other.used)
@@ -228,6 +231,7 @@ impl Applied {
             progress.last_deletion = applier.last_deletion();
             progress.commands = applier.has_commands();
             progress.timers = applier.timers();
+            progress.is_paused = applier.is_paused();
             if progress.timer_panics.0 != applier.timer_panics().0 {
                 progress.timer_panics.clone_from(applier.timer_panics());
             }

@@ -45,6 +45,9 @@ pub(in crate::cli) struct Restore {
     /// Restore also groups that have already accepted commands; their current states are saved, and then discarded
     #[arg(long, requires = "dir")]
     pub(super) replace: bool,
+    /// Pause each group with its import, so that no timer, leader task or outbox runs before `mosaik group unpause`
+    #[arg(long, requires = "dir")]
+    pub(super) paused: bool,
     /// Accept a state whose results a restart had changed; its finished effects may run again
     #[arg(long)]
     pub(super) run_effects: bool,

@@ -27,6 +27,7 @@ Examples:
   mosaik restore backups/monday              fill newly founded groups, or continue an interrupted restore
   mosaik restore backups/monday orders --replace
                                              save the state of one group, and set the group back
+  mosaik restore backups/monday --paused     keep timers, leader tasks and outboxes waiting, to correct the states first
   mosaik restore --lift                      let the groups that await a restore start empty
 
 Exit codes:

@@ -53,6 +53,7 @@ const UNLIFTED: &str =
     "the groups are restored, but some nodes still wait; run `mosaik restore --lift`";
 const STILL_WAITING: &str =
     "empty groups still await a restore; restore the whole backup, or run `mosaik restore --lift`";
+const PAUSED: &str = "the restored groups are paused, so their timers, leader tasks and outboxes wait for `mosaik group unpause NAME`";
 const JOIN_FIRST: &str = "groups that the backup lacks stay offline until the end, so the program must not wait for them before it joins the others";
 
 pub(super) async fn run(args: Restore, interrupt: &Interrupt) -> anyhow::Result<End> {
@@ -101,6 +102,9 @@ pub(super) async fn run(args: Restore, interrupt: &Interrupt) -> anyhow::Result<
             export_access: access.clone(),
         };
         let versions = restorer.restore_all().await?;
+        if args.paused {
+            Box::pin(restorer.pause_earlier(&versions)).await?;
+        }
         restorer.release().await?;
         if network.groups().is_restore_awaited() {
             match args.lift || (args.groups.is_empty() && !is_copy) {
@@ -111,6 +115,9 @@ pub(super) async fn run(args: Restore, interrupt: &Interrupt) -> anyhow::Result<
         Box::pin(keyed::warn_of_others(network, &access, &groups)).await;
         print(results(&groups, &versions, args.json))?;
         note(format_args!("the backup in {} is restored", dir.display()));
+        if args.paused {
+            note(PAUSED);
+        }
         Ok(End::Done)
     };
     operator::with(
@@ -403,6 +410,21 @@ impl Restorer<'_> {
         Ok(deliveries)
     }
 
+    /// Pauses the groups that this run has skipped, because the run that has restored them may have lacked `--paused`.
+    async fn pause_earlier(&self, versions: &[Option<u64>]) -> anyhow::Result<()> {
+        let groups = self.network.groups();
+        for (Saved { group, .. }, version) in self.groups.iter().zip(versions) {
+            let is_deleted = self.deleted.borrow().contains(group);
+            if version.is_none() && !is_deleted {
+                let paused = groups.set_paused(group, true, self.access.key(group)).await;
+                paused.with_context(|| {
+                    format!("`{}` is restored, but may not be paused", printable(group))
+                })?;
+            }
+        }
+        Ok(())
+    }
+
     async fn release(&self) -> anyhow::Result<()> {
         let release = Release {
             network: self.network,
@@ -645,6 +667,7 @@ impl Restorer<'_> {
         let started = self.access.on_member(self.network, group, attempt).await;
         match started.map_err(anyhow::Error::from).with_context(failed)? {
             Some((mut importing, header)) => {
+                importing.set_pausing(self.args.paused);
                 let version = import::transfer(&mut importing, &header, !is_small_key(saved)).await;
                 Ok(Some(version.map_err(failed_import)?))
             }

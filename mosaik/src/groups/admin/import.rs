@@ -397,6 +397,8 @@ fn refusal(answer: ImportAnswer) -> ImportError {
 pub struct Importing {
     at: PeerId,
     import_route: ImportRoute,
+    /// Whether the entry that installs the state also pauses the group.
+    pauses: bool,
     ended: bool,
 }
 
@@ -429,8 +431,15 @@ impl Importing {
         Ok(Self {
             at,
             import_route,
+            pauses: false,
             ended: false,
         })
+    }
+
+    /// Chooses whether the import pauses the group, before any timer or leader task sees the state. Call this before `next`.
+    #[cfg(feature = "cli")]
+    pub(crate) fn set_pausing(&mut self, pauses: bool) {
+        self.pauses = pauses;
     }
 
     /// The member that receives the state for the group.
@@ -448,8 +457,8 @@ impl Importing {
             return Ok(None);
         }
         let step = match &mut self.import_route {
-            ImportRoute::Local(steps) => steps.next().await.map_err(ImportError::from),
-            ImportRoute::Peer(remote) => remote.next().await,
+            ImportRoute::Local(steps) => steps.next(self.pauses).await.map_err(ImportError::from),
+            ImportRoute::Peer(remote) => remote.next(self.pauses).await,
         };
         self.ended = matches!(step, Ok(ImportStep::Imported(_)) | Err(_));
         step.map(Some)
@@ -458,7 +467,7 @@ impl Importing {
 
 impl RemoteImport {
     /// Sends the next chunk. After the last chunk, receives the member's progress instead.
-    async fn next(&mut self) -> Result<ImportStep, ImportError> {
+    async fn next(&mut self, pauses: bool) -> Result<ImportStep, ImportError> {
         if !self.left.is_empty() {
             let len = self.left.len().min(CHUNK);
             let chunk = self.left.split_to(len);
@@ -468,7 +477,7 @@ impl RemoteImport {
         }
         let mut time_limit = LEADER_TIMEOUT + STALL_TIMEOUT + self.decoding_time;
         if !std::mem::replace(&mut self.end_sent, true) {
-            self.send(&ImportFrame::End).await?;
+            self.send(&ImportFrame::End { pauses }).await?;
             time_limit += CHECK_TIMEOUT;
         }
         match self.transfer.expect(time_limit).await.map_err(broken)? {
@@ -538,14 +547,14 @@ async fn take(
     };
     transfer.send(&ImportAnswer::Replicated(0)).await?;
     let receiving = receive_state(transfer, announced.header.length);
-    let Some(state) = steps.renewing(receiving).await? else {
+    let Some((state, pauses)) = steps.renewing(receiving).await? else {
         return Ok(Err(ImportRefused::Damaged));
     };
     if let Err(why) = steps.check(state).await {
         return Ok(Err(why));
     }
     loop {
-        match steps.next().await {
+        match steps.next(pauses).await {
             Ok(ImportStep::Imported(version)) => return Ok(Ok(version)),
             Ok(ImportStep::Replicated(bytes) | ImportStep::Sent(bytes)) => {
                 transfer.send(&ImportAnswer::Replicated(bytes)).await?;
@@ -555,16 +564,16 @@ async fn take(
     }
 }
 
-/// Receives all chunks of a state. Returns `None` if they exceed `length`.
+/// Receives all chunks of a state, and whether the group is to be paused. Returns `None` if the chunks exceed `length`.
 async fn receive_state(
     transfer: &mut Transfer<ImportAnswer, ImportFrame>,
     length: u64,
-) -> Result<Option<Bytes>, LinkError> {
+) -> Result<Option<(Bytes, bool)>, LinkError> {
     let mut state = Vec::new();
     while state.len() as u64 <= length {
         match transfer.expect(STALL_TIMEOUT).await? {
             ImportFrame::Chunk(chunk) => state.extend_from_slice(&chunk),
-            ImportFrame::End => return Ok(Some(state.into())),
+            ImportFrame::End { pauses } => return Ok(Some((state.into(), pauses))),
             ImportFrame::Offer(_) => return Err(MALFORMED),
         }
     }
@@ -768,10 +777,14 @@ impl ImportReplicator {
         exported.max(self.replica.epoch())
     }
 
-    async fn next(&mut self) -> Result<ImportStep, ImportRefused> {
+    async fn next(&mut self, pauses: bool) -> Result<ImportStep, ImportRefused> {
         let id = self.id;
         let Some(bytes) = self.left.pop_front() else {
-            let (index, reply) = self.step(Step::Finish { id }).await?;
+            let finish = match pauses {
+                true => Step::FinishPaused { id },
+                false => Step::Finish { id },
+            };
+            let (index, reply) = self.step(finish).await?;
             self.ended = true;
             // Two restores of one state share their id, so the other restore may have begun again.
             if reply != ImportReply::Imported {
@@ -802,9 +815,9 @@ impl ImportReplicator {
 
     /// Submits a step, and retries until it is answered or times out.
     async fn step(&mut self, step: Step) -> Result<(u64, ImportReply), ImportRefused> {
-        let (decoding_time, late) = match step {
-            Step::Finish { .. } => (self.announced.decoding_time(), ImportRefused::Outcome),
-            _ => (Duration::ZERO, ImportRefused::NoLeader),
+        let (decoding_time, late) = match step.is_finish() {
+            true => (self.announced.decoding_time(), ImportRefused::Outcome),
+            false => (Duration::ZERO, ImportRefused::NoLeader),
         };
         let time_limit = LEADER_TIMEOUT + decoding_time;
         let taken = rt::timeout(time_limit, submit(&self.local_member, &step)).await;

@@ -82,7 +82,10 @@ pub(crate) struct LastImport {
 pub(super) enum ImportFrame {
     Offer(ImportOffer),
     Chunk(Bytes),
-    End,
+    End {
+        /// Whether the group is paused together with the import.
+        pauses: bool,
+    },
 }
 
 /// The frames that a member sends during an import.

@@ -18,6 +18,7 @@
 //! - [`recover`] asks a member to recover from a lost quorum.
 //! - [`export`] and [`import`] transfer a state, and [`lift`] ends the wait for a restore.
 //! - [`reserved_export`] lets a backup choose the moment at which a state is captured.
+//! - [`pause`] makes the timers and the leader tasks wait.
 //! - [`recording`] sends a snapshot and the log after it.
 //! - [`steer`] moves a lead, retires a member, and drains a node.
 //! - [`line`](mod@line) and [`deletion`] carry the requests of higher layers.
@@ -41,6 +42,7 @@ pub(super) mod line;
 mod log_stream;
 mod message;
 mod own_report;
+mod pause;
 mod recording;
 mod recover;
 mod report;

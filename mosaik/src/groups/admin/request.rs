@@ -95,6 +95,7 @@ requests! {
     ListTimers => (),
     ReadLog => Result<LogStart, ExportRefused>,
     Delete => Bytes,
+    SetPaused => Result<(), ErrorText>,
     ReserveExport => Result<(), ExportRefused>,
 }
 
@@ -195,3 +196,7 @@ pub(super) struct ReadLog {
 /// A step of a deletion. A higher layer encodes the request and its response.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Delete(pub(super) Bytes);
+
+/// On the leader, pauses the group's timers and leader tasks, or lets them continue.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct SetPaused(pub(super) bool);

@@ -125,6 +125,7 @@ async fn serve_member(
         }
         AnyRequest::ChangeCharter(order) => admitted.execute(order).await,
         AnyRequest::UpgradeSchema(order) => admitted.execute(order).await,
+        AnyRequest::SetPaused(order) => admitted.execute(order).await,
         AnyRequest::Verify(order) => admitted.execute(order).await,
         AnyRequest::Repair(order) => admitted.execute(order).await,
         AnyRequest::DropResults(order) => admitted.execute(order).await,

@@ -19,7 +19,7 @@ use mosaik_groups::{
 use tokio::sync::RwLock;
 
 use super::group::Group;
-use crate::groups::api::turn::Hold;
+use crate::groups::api::turn::{Hold, InPause};
 
 type Body = dyn Fn(Group<()>, Hold, Resources, Arc<Look>) -> BoxFuture<'static, ()> + Send + Sync;
 
@@ -28,6 +28,7 @@ pub(crate) struct LayerTask {
     pub(crate) name: &'static str,
     /// The id and the name of each type of resource that the body needs.
     pub(crate) needs: Vec<(TypeId, &'static str)>,
+    pub(crate) in_pause: InPause,
     pub(crate) body: Box<Body>,
 }
 

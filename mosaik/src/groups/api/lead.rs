@@ -21,7 +21,7 @@ use super::{
     group::Group,
     layer_task::{Scheduled, unerase},
     transfer,
-    turn::{Hold, Turn},
+    turn::{Hold, InPause, Turn},
     turn_task::{Body, Supervised, TurnTask},
 };
 
@@ -140,6 +140,8 @@ impl<M: Leadable> Group<M> {
     /// the lead moves to a member whose tasks have not failed. If there is none, the voters take turns.
     /// [`Lead::control`] changes how failures and shutdowns treat the task.
     ///
+    /// `mosaik group pause` cancels the task, and `unpause` starts a new turn.
+    ///
     /// A restore or a recovery also starts a new turn, but a schema migration doesn't. A new turn of the same
     /// leader usually has the same fencing token, although an import or a recovery can raise it.
     ///
@@ -168,14 +170,17 @@ impl<M: Leadable> Group<M> {
     where
         F: Future<Output = anyhow::Result<()>> + Send + 'static,
     {
-        self.lead_as(&format!("at {}", Location::caller()), move |lead| {
-            task(lead).boxed()
-        })
+        self.lead_as(
+            &format!("at {}", Location::caller()),
+            InPause::Waits,
+            move |lead| task(lead).boxed(),
+        )
     }
 
     pub(crate) fn lead_as(
         &self,
         name: &str,
+        in_pause: InPause,
         task: impl Fn(Lead<M>) -> Running + Send + Sync + 'static,
     ) -> Supervised {
         let group = self.clone();
@@ -183,6 +188,7 @@ impl<M: Leadable> Group<M> {
             self.joined(),
             name,
             None,
+            in_pause,
             Arc::new(move |hold| task(Lead::new(&group, hold))),
         )
     }
@@ -192,6 +198,7 @@ fn supervise(
     joined: &JoinedGroup,
     name: &str,
     declared: Option<&'static str>,
+    in_pause: InPause,
     body: Arc<Body>,
 ) -> Supervised {
     let shared = joined.shared.clone();
@@ -200,7 +207,7 @@ fn supervise(
         declared,
         counter: 0,
         pass_lead: Some(|shared| transfer::to_next_voter(shared).boxed()),
-        next_turn: Box::new(move || Turn::of_leader(shared.clone()).map(Ok).boxed()),
+        next_turn: Box::new(move || Turn::of_leader(shared.clone(), in_pause).map(Ok).boxed()),
         body,
     };
     task.start(joined)
@@ -213,6 +220,7 @@ type DeclaredBody = dyn Fn(&JoinedGroup, Hold, Resources) -> Running + Send + Sy
 pub struct LeadTask {
     name: &'static str,
     needs: Vec<(TypeId, &'static str)>,
+    in_pause: InPause,
     body: Box<DeclaredBody>,
 }
 
@@ -222,6 +230,7 @@ impl LeadTask {
         Self {
             name,
             needs: Vec::new(),
+            in_pause: InPause::Waits,
             body: Box::new(move |joined, hold, resources| {
                 body(Lead::new(&Group::typed(joined.clone()), hold), resources)
             }),
@@ -238,6 +247,7 @@ impl LeadTask {
         Self {
             name: scheduled.task.name,
             needs: scheduled.task.needs.clone(),
+            in_pause: scheduled.task.in_pause,
             body: Box::new(move |joined, hold, resources| {
                 scheduled.run(
                     &Group::stateless(joined.clone()),
@@ -271,6 +281,7 @@ impl LeadTask {
             joined,
             &format!("`{}`", self.name),
             Some(self.name),
+            self.in_pause,
             Arc::new(body),
         )
         .detach();

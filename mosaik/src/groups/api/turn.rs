@@ -74,6 +74,14 @@ pub(crate) struct Grant {
     pub(crate) began: Option<Cursor>,
 }
 
+/// What a leader task does while an operator has paused its group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum InPause {
+    Waits,
+    /// The task is the library's own upkeep, which commands or the group's status depend on.
+    Runs,
+}
+
 /// The supervisor's side of a turn.
 pub(crate) struct Turn {
     pub(crate) grant: Grant,
@@ -85,17 +93,21 @@ pub(crate) struct Turn {
 
 impl Turn {
     /// Waits until this member leads, is online, and has applied all earlier entries without a contradiction.
-    pub(crate) async fn of_leader(shared: Arc<LocalGroup>) -> Self {
+    pub(crate) async fn of_leader(shared: Arc<LocalGroup>, in_pause: InPause) -> Self {
         loop {
             let leader = watch_lead(&shared, |leading| leading).await;
-            if let Some(turn) = Self::begin(shared.clone(), leader).await {
+            if let Some(turn) = Self::begin(shared.clone(), leader, in_pause).await {
                 return turn;
             }
             rt::sleep(RETRY).await;
         }
     }
 
-    async fn begin(shared: Arc<LocalGroup>, leader: Arc<LocalLeader>) -> Option<Self> {
+    async fn begin(
+        shared: Arc<LocalGroup>,
+        leader: Arc<LocalLeader>,
+        in_pause: InPause,
+    ) -> Option<Self> {
         let deposed = leader.node.leads_no_longer();
         let permit = leader.permit();
         let revoked = permit.revoked.clone();
@@ -118,6 +130,10 @@ impl Turn {
         // An import, or commands of the last turn, may be in flight in this very term.
         let settled = async {
             leader.fence().await.ok()?;
+            // A pause either precedes the fence, and is applied by now, or revokes the permit.
+            if in_pause == InPause::Waits {
+                leader.until_unpaused().await;
+            }
             leader.recorder().until(Standing::is_sound).await;
             let token = leader.token().await?;
             let began = match shared.program().events() {

@@ -145,6 +145,12 @@ fn assess(
             let remedy = "once the deployment has ended, remove `withdraw_ticket`";
             risk(Code::GroupOpen, remedy)
         }
+        GroupProblem::Paused => {
+            let unpause = suggest("group unpause {}", &[&subject.name]);
+            let remedy =
+                format!("let its timers, leader tasks and outboxes continue with {unpause}");
+            risk(Code::GroupPaused, &remedy)
+        }
         GroupProblem::VotersInMemory => {
             let remedy = format!(
                 "give further writers a data directory, until the votes move to them; {}",

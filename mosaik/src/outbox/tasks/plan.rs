@@ -13,7 +13,10 @@ use super::{
     upkeep,
 };
 use crate::{
-    groups::{layer::LayerTask, turns::Hold},
+    groups::{
+        layer::LayerTask,
+        turns::{Hold, InPause},
+    },
     outbox::{
         fields::{Fields, Target},
         state::retries::{NextTry, Try},
@@ -41,6 +44,11 @@ pub(in crate::outbox) fn plan(fields: &'static Fields) -> Vec<LayerTask> {
                     needs.filter(|(id, _)| !provided.contains(id)).collect()
                 }
                 _ => Vec::new(),
+            },
+            // The upkeep delivers nothing, and operators need its report of the backlogs.
+            in_pause: match outbox {
+                Some(_) => InPause::Waits,
+                None => InPause::Runs,
             },
             body: Box::new(move |group, hold, mut resources, look| {
                 resources.insert(hold.clone());

@@ -43,6 +43,15 @@ impl Report {
         let mut report = Self::default();
         let subject = Subject::new(Kind::Group, turn.group.name());
         let is_full = fields.is_full(state);
+        let is_paused = turn
+            .group
+            .joined()
+            .shared
+            .status()
+            .borrow()
+            .problems
+            .is_paused();
+        let paused = is_paused.then_some(Trouble::Paused);
         let mut refusal = BTreeSet::new();
         for (at, outbox) in fields.outboxes.iter().enumerate() {
             let queue = outbox.field.of(state);
@@ -55,9 +64,15 @@ impl Report {
                 }
             });
             let overdue = turn.attempts.is_overdue(at).then(blocking_effect);
+            // Only a backlog gets this report renewed in time, if the group's status learns late that the pause is over.
+            let held = match queue.ledger().marks.is_empty() {
+                true => None,
+                false => paused.as_ref(),
+            };
             let trouble = blocked
                 .as_ref()
                 .or(overdue.as_ref())
+                .or(held)
                 .or(troubles.get(&(at, None)));
             let mut status = status(queue, trouble, now);
             status.name = outbox.name(state).into();
@@ -65,9 +80,10 @@ impl Report {
             let problem = problem(&subject, &status, trouble, head.is_restoring);
             status.severity = problem.as_ref().map(|problem| problem.severity);
             report.problems.extend(problem);
-            let lanes = outbox
-                .busy_lanes(state)
-                .map(|(key, lane)| (key, lane, troubles.get(&(at, Some(key.into())))));
+            let lanes = outbox.busy_lanes(state).map(|(key, lane)| {
+                let posted = troubles.get(&(at, Some(key.into())));
+                (key, lane, paused.as_ref().or(posted))
+            });
             let lanes = Vec::from_iter(lanes);
             let all = [lanes.clone(), waiting_at_rest(troubles, at, &lanes, queue)].concat();
             report.fold(&subject, &mut status, &all, now);
@@ -273,6 +289,8 @@ fn problem(
             Code::OutboxLags,
             "send less, or speed up the receiver or the effect".into(),
         ),
+        // The group reports its pause once, for all its outboxes.
+        Some(Trouble::Paused) => return None,
         Some(Trouble::Waiting(_)) => (
             Code::OutboxWaits,
             format!("restore both groups from one backup, or run {resume}"),

@@ -58,6 +58,8 @@ pub(super) enum Trouble {
     Blocked(u64),
     /// Like `Blocked`, for a panic in `otherwise`. A skip would call that method again.
     CannotGiveUp(u64),
+    /// An operator has paused the whole group.
+    Paused,
 }
 
 impl Trouble {
@@ -68,6 +70,7 @@ impl Trouble {
             }
             Self::Refused(_) => OutboxFlow::Refused,
             Self::Waiting(_) => OutboxFlow::Waiting,
+            Self::Paused => OutboxFlow::Held,
             Self::Blocked(_) | Self::CannotGiveUp(_) => OutboxFlow::Blocked,
         }
     }
@@ -84,6 +87,7 @@ impl Trouble {
                 groups.join("`, `")
             ),
             Self::Waiting(why) => format!("waits: {why}"),
+            Self::Paused => "is held, because its group is paused".into(),
             Self::Blocked(number) | Self::CannotGiveUp(number) => {
                 format!("is blocked, because message {number} has caused a panic")
             }

@@ -9,7 +9,7 @@ use futures::{FutureExt as _, future::BoxFuture};
 use mosaik_base::id::{GroupKind, topic_folder};
 
 use crate::{
-    groups::{Group, GroupBuilder, Lead},
+    groups::{Group, GroupBuilder, Lead, turns::InPause},
     operator::Reach,
     topics::{
         client::access::Access,
@@ -53,18 +53,33 @@ fn start(replica: Arc<TopicReplica>, limits: Limits) {
     let shared = &replica.group.joined().shared;
     shared.add_reporter(reporter);
     shared.task_state.serves_jobs.store(true, Ordering::Relaxed);
-    lead(&replica, "`topic.retention`", move |replica, lead| {
-        async move { retention::run(&replica, &lead.caller(), limits).await }.boxed()
-    });
-    lead(&replica, "`topic.release`", |replica, lead| {
-        async move { release::run(&replica, &lead.caller()).await }.boxed()
-    });
-    lead(&replica, "`topic.shares`", |replica, lead| {
-        async move { feeder::run(&replica, &lead).await }.boxed()
-    });
-    lead(&replica, "`topic.delayed`", |replica, lead| {
-        async move { due::run(&replica, &lead.caller()).await }.boxed()
-    });
+    lead(
+        &replica,
+        "`topic.retention`",
+        InPause::Waits,
+        move |replica, lead| {
+            async move { retention::run(&replica, &lead.caller(), limits).await }.boxed()
+        },
+    );
+    // Without releases, the tail would fill up, and a paused topic would take no more messages.
+    lead(
+        &replica,
+        "`topic.release`",
+        InPause::Runs,
+        |replica, lead| async move { release::run(&replica, &lead.caller()).await }.boxed(),
+    );
+    lead(
+        &replica,
+        "`topic.shares`",
+        InPause::Waits,
+        |replica, lead| async move { feeder::run(&replica, &lead).await }.boxed(),
+    );
+    lead(
+        &replica,
+        "`topic.delayed`",
+        InPause::Waits,
+        |replica, lead| async move { due::run(&replica, &lead.caller()).await }.boxed(),
+    );
     let tasks = replica.group.tasks().child();
     let watched = replica.clone();
     tasks.spawn(async move { match watched.wake_chores().await {} });
@@ -94,6 +109,7 @@ fn start(replica: Arc<TopicReplica>, limits: Limits) {
 fn lead(
     replica: &Arc<TopicReplica>,
     name: &str,
+    in_pause: InPause,
     task: impl Fn(Arc<TopicReplica>, Lead<Log>) -> BoxFuture<'static, anyhow::Result<()>>
     + Send
     + Sync
@@ -102,6 +118,6 @@ fn lead(
     let own = replica.clone();
     replica
         .group
-        .lead_as(name, move |lead| task(own.clone(), lead))
+        .lead_as(name, in_pause, move |lead| task(own.clone(), lead))
         .detach();
 }

@@ -18,6 +18,7 @@ mod keyed;
 mod mistakes;
 mod operating;
 mod outboxes;
+mod pausing;
 mod peer_names;
 mod pub_sub;
 mod readable;

@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     machine::{
-        Batch, Entry, Item, ItemReply, MAX_COMMANDS, Outputs, Step, entry::MAX_ITEMS, number,
+        Batch, Entry, Item, ItemReply, MAX_COMMANDS, Outputs, entry::MAX_ITEMS, number,
         state::State, timers::key_text,
     },
     proto::{
@@ -44,7 +44,7 @@ const SETTLED: &[u8] = &[0];
 /// Stands for the response to a request that may have been deferred. No real response is empty.
 const UNSETTLED: &[u8] = &[];
 
-/// One call in the log. Methods in parentheses, such as `(timers)`, stand for the other changes of a state.
+/// One call in the log. Methods in parentheses, such as `(timers)`, stand for the other changes of a group.
 #[derive(Clone, Debug)]
 pub struct Call {
     pub index: u64,
@@ -242,7 +242,7 @@ impl Calls {
         call.arguments = JsonText::array(listed);
     }
 
-    /// Tracks an item without commands. Returns a name for the item if it can change the user's state.
+    /// Tracks an item without commands. Returns a name for the item if it can change the user's state, or pauses the group.
     fn track(&mut self, index: u64, place: u32, item: &Item<&[u8]>) -> Option<&'static str> {
         match item {
             Item::Open { peer } => {
@@ -253,7 +253,9 @@ impl Calls {
             Item::Close { session } => self.sessions.close(*session),
             Item::Withdraw { request } if self.is_new(*request) => self.answer(*request, SETTLED),
             Item::Fire { .. } | Item::FireFairly { .. } => return Some("(timers)"),
-            Item::Import(step) if matches!(**step, Step::Finish { .. }) => return Some("(import)"),
+            Item::Import(step) if step.is_finish() => return Some("(import)"),
+            Item::Pause(true) => return Some("(pause)"),
+            Item::Pause(false) => return Some("(unpause)"),
             Item::Switch(switch) | Item::SwitchInPlace(switch) => {
                 self.expect(switch);
                 return Some("(switch)");

@@ -61,6 +61,9 @@ pub(super) fn begin(
     let clock_trouble = running.and_then(|running| running.clock_trouble());
     problems.extend(clock_trouble.map(GroupProblem::ClockWrong));
     problems.extend(machine.snapshot_failure.map(GroupProblem::SnapshotFailed));
+    if machine.is_paused {
+        problems.push(GroupProblem::Paused);
+    }
     let has_lost_founder = has_lost_founder(host, unavailable.as_ref());
     GroupStatus {
         me: Some(me),

@@ -1,0 +1,47 @@
+//! `mosaik group pause` and `unpause`: make a group's timers, leader tasks and outboxes wait, and let them continue.
+
+use anyhow::Context as _;
+use mosaik_base::status::suggest;
+
+use super::{
+    args::Pause,
+    each_member::{self, Target},
+    node,
+    output::{note, printable},
+    signal::{End, Interrupt},
+    waiting::announced,
+};
+
+pub(super) async fn run(
+    args: Pause,
+    is_paused: bool,
+    interrupt: &Interrupt,
+) -> anyhow::Result<End> {
+    let builder = node::builder(&args.network.name, &args.node, 0)?;
+    let verb = if is_paused { "pause" } else { "unpause" };
+    let order = async |target: Target<'_>| {
+        let name = printable(target.name);
+        let groups = target.network.groups();
+        let ordering = groups.set_paused(target.name, is_paused, target.key);
+        let ordered = announced(format!("the leader of `{name}`"), ordering).await;
+        ordered.with_context(|| format!("cannot {verb} `{name}`"))
+    };
+    let end = each_member::run(builder, &args.group, args.key.get(), interrupt, order).await?;
+    if matches!(end, End::Done) {
+        match is_paused {
+            true => note_paused(&args.group),
+            false => note(format_args!(
+                "`{}` is no longer paused",
+                printable(&args.group)
+            )),
+        }
+    }
+    Ok(end)
+}
+
+pub(super) fn note_paused(group: &str) {
+    let unpause = suggest("group unpause {}", &[group]);
+    note(printable(&format!(
+        "`{group}` is paused, so its timers, leader tasks and outboxes wait for {unpause}"
+    )));
+}
