@@ -1,3 +1,4 @@
 //! Helpers shared by the trials.
 
 pub mod namespaces;
+pub mod processes;

@@ -8,12 +8,12 @@ mod node;
 
 use std::{cell::Cell, env, path::Path, process::Stdio, time::Duration};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, bail};
 use journal::{Journal, Stage};
 use mosaik::topics::DurableProducer;
 use mosaik_tests::{Wait, within};
+use mosaik_trials::processes::stop;
 use node::Order;
-use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
     io::AsyncReadExt as _,
     process::{Child, Command},
@@ -126,12 +126,4 @@ async fn start(folder: &Path, name: &str) -> Result<Child> {
         .await
         .with_context(|| format!("{name} has exited"))?;
     Ok(child)
-}
-
-async fn stop(child: &mut Child) -> Result<()> {
-    let pid = child.id().and_then(|id| Pid::from_raw(id as i32));
-    kill_process(pid.context("a node has exited")?, Signal::TERM)?;
-    let status = within(child.wait()).await?;
-    ensure!(status.success(), "a node has ended with {status}");
-    Ok(())
 }
