@@ -106,6 +106,7 @@
     not(feature = "dynamic"),
     allow(
         unused,
+        unreachable_pub,
         reason = "some items serve only the layers that are off; a build with all layers finds unused code"
     )
 )]
