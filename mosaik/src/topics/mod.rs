@@ -67,6 +67,7 @@ mod sent;
 mod state;
 mod summary;
 
+#[cfg(feature = "services")]
 pub(crate) use api::builder::listing;
 #[doc(hidden)]
 pub use api::{builder::topic_group, outbox::publish_outbox};

@@ -16,12 +16,14 @@ use super::{
     hosting,
     producer::DurableProducer,
 };
+#[cfg(feature = "services")]
+use crate::network::SavedLimits;
 use crate::{
     groups::{
         Durability, Group, GroupBuilder, GroupExplanation, Groups, Listing, Member, Options,
         Refusal, When, setters,
     },
-    network::{Network, SavedLimits},
+    network::Network,
     operator::Reach,
     topics::{
         client::{access::Access, codec::Codec},
@@ -226,6 +228,7 @@ fn declared_limits(declaration: &TopicDecl, limits: [Option<u64>; 3]) -> Limits 
 }
 
 /// Describes a topic's group and limits for a file of schemas.
+#[cfg(feature = "services")]
 pub(crate) fn listing(
     declaration: &TopicDecl,
     limits: [Option<u64>; 3],
