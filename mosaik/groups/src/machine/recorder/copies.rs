@@ -35,7 +35,7 @@ const SMALL: Duration = Duration::from_micros(200);
 ///
 /// Commands wait in either case, but a clone must also be digested and dropped, and needs fresh memory. A state that is
 /// mostly in persistent collections is far quicker to clone than to digest, and keeps its clone.
-const IN_PLACE_UP_TO: u32 = 10;
+const IN_PLACE_UP_TO: u32 = 3;
 
 /// The time that the copies of one replica have taken.
 #[derive(Clone, Copy, Debug, Default)]
@@ -288,8 +288,7 @@ mod tests {
             ([100, 100], Some(SMALL / 2), false),
             ([0, 100], Some(millis(120)), true),
             ([1, 100], Some(millis(120)), false),
-            ([20, 20], Some(millis(120)), true),
-            ([20, 20], Some(millis(500)), false),
+            ([20, 20], Some(millis(120)), false),
             ([1, 1], Some(millis(1)), false),
         ] {
             let mut inner = Inner {
