@@ -273,7 +273,7 @@ fn stalled_access_log_drops_and_counts_lines() {
 
 /// systemd connects both standard streams to a socket of its journal.
 #[test]
-fn access_log_on_standard_stream_that_is_a_socket_gets_lines() {
+fn access_log_on_socket_gets_lines() {
     let site = Site::start();
     let (journal, stream) = UnixStream::pair().unwrap();
     journal.set_read_timeout(Some(DEADLINE)).unwrap();
@@ -288,7 +288,7 @@ fn access_log_on_standard_stream_that_is_a_socket_gets_lines() {
 }
 
 #[test]
-fn flag_beside_its_variable_is_rejected_only_if_they_differ() {
+fn flag_with_differing_variable_is_rejected() {
     let silent = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
     let [first, second] = silent
         .each_ref()

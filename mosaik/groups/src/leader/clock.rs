@@ -78,7 +78,7 @@ impl Clock {
     /// The time of day, checked against the voters' clocks. Unlike the group's time, it follows clocks that are set back.
     pub(crate) fn time_of_day(&self) -> u64 {
         match self.read() {
-            // Nobody can tell which clock is wrong, so one that is behind must not hold the time back.
+            // The voters' clocks disagree, and no majority decides. A slow clock must not delay messages that are due.
             (_, _, Some(voters)) if voters.is_disputed() => voters.not_passed,
             (_, clock, _) => clock.time,
         }

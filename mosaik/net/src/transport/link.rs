@@ -136,7 +136,7 @@ pub enum Arrival {
     Partial,
 }
 
-/// What the buffer of a receiver starts with.
+/// The result of parsing the start of the receive buffer.
 enum Buffered {
     /// A complete frame, with the length of its payload.
     Frame(usize),

@@ -455,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn newcomer_with_same_name_and_offers_replaces_one_vanished_node() {
+    fn matching_newcomer_replaces_one_vanished_node() {
         let twin = |number, topic| {
             samples::node(number, |status| {
                 status.name = "twin".into();

@@ -74,7 +74,7 @@ pub(crate) struct Grant {
     pub(crate) began: Option<Cursor>,
 }
 
-/// What a leader task does while an operator has paused its group.
+/// Says whether a leader task waits or keeps running while its group is paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum InPause {
     Waits,

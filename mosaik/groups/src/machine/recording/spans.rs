@@ -47,7 +47,7 @@ impl Spans {
                 // The assembler lets no entry precede the first snapshot.
                 Ok(Some(Part::Entries(entries))) => spans.0[current].extend(&entries),
                 Ok(Some(Part::Types(_) | Part::Digests(_))) => {}
-                // Nobody can read past damage, and whoever gets that far reports it. The entries before it stay usable.
+                // The search ends at a damaged record, so the earlier entries stay usable. A replay that reaches it reports the damage.
                 Ok(None) | Err(ReplayError::Damaged(_)) => return Ok(Some(spans)),
                 Err(error) => return Err(error),
             }

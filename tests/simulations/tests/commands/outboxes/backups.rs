@@ -278,7 +278,7 @@ impl Teller {
 }
 
 #[test]
-fn hold_covers_only_linked_groups_and_ends_before_the_encoding() {
+fn hold_of_linked_groups_ends_before_encoding() {
     simulate(async {
         let mut site = Site::new(World::new("outboxes"));
         let to_vault = Destination::<Vault>::new(|_, builder| builder.key("sesame"));

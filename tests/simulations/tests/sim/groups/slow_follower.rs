@@ -72,7 +72,7 @@ fn follower_beyond_the_limit_gets_a_snapshot() {
     check(MIB, 330 * MIB, true);
 }
 
-/// What a member lacks when its link turns slow.
+/// The data that a member has to fetch over the slow link.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Backlog {
     Entries,

@@ -143,7 +143,7 @@ fn unready_node_is_asked_only_without_ready_server() {
 }
 
 #[test]
-fn call_without_types_prefers_far_ready_server_to_near_unready_one() {
+fn dynamic_call_prefers_ready_server() {
     Simulation::DEFAULT.run(async |world| {
         let venues = Venues::start(world, 2).await;
         let far = Conditions {

@@ -203,7 +203,7 @@ impl Node {
     }
 }
 
-/// What the consumer of the blocks has seen.
+/// The consumer's record of the blocks that have arrived.
 #[derive(Default)]
 struct Blocks {
     height: Cell<u64>,

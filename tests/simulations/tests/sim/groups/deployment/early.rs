@@ -353,7 +353,7 @@ fn early_field_on_an_observer_is_reset_by_the_switch() {
 
 #[test]
 #[ignore = "long"]
-fn early_field_that_one_member_stores_after_the_count_is_repaired() {
+fn early_field_after_count_is_repaired() {
     with_deployment(14, true, [old::PROGRAMS[0]; 3], async |deployment| {
         // No seal has a digest of so many orders.
         join_all((0..1200).map(|_| deployment.place(0))).await;
