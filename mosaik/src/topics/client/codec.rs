@@ -268,7 +268,7 @@ impl Codec {
         let plan = resolve(&own.schema, &written.schema).or_else(|why| {
             let rest = Transcoder::without_changed_variants(written, own);
             resolve(&own.schema, &rest.schema).map_err(|_| match has_other_codec {
-                true => error_text!("{why};  {OTHER_CODEC}"),
+                true => error_text!("{why}; {OTHER_CODEC}"),
                 false => why,
             })
         })?;
