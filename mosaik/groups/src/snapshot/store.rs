@@ -196,7 +196,8 @@ impl SnapshotStore {
 
     /// The last entry that the current snapshot covers.
     pub(crate) fn last(&self) -> Option<LogId> {
-        self.current().map(|snapshot| snapshot.header().last)
+        let state = self.shared.state();
+        Some(state.current.as_ref()?.snapshot.header().last)
     }
 
     pub(crate) fn spare(&self) -> Option<Snapshot> {
