@@ -11,6 +11,7 @@ use serde_json::json;
 use super::{
     args::Import,
     export, keyed, node,
+    operator::fields_at,
     output::{note, print, printable},
     pause::note_paused,
     peers::settled,
@@ -30,6 +31,8 @@ const BAR: &str = "{spinner} {msg} {bytes} of {total_bytes} {wide_bar} {bytes_pe
 /// The warning for `--replace`.
 const WARNING: &str = "\
 the file replaces the group's whole state, including commands that are acknowledged before the import ends.";
+const LINKED: &str = "\
+the import changes only one end of the group's outbox links, so they may wait afterwards; `mosaik status` then says how to resume them";
 
 pub(super) async fn run(args: Import, interrupt: &Interrupt) -> anyhow::Result<End> {
     if args.replace {
@@ -71,6 +74,10 @@ async fn import(network: &Network, args: &Import, export: Export) -> anyhow::Res
             .with_context(failed)?
             .with_context(failed)?,
     };
+    let fields = Box::pin(fields_at(network, &args.group, at)).await;
+    if fields.is_ok_and(|fields| fields.is_linked()) {
+        note(format_args!("warning: {LINKED}"));
+    }
     if args.replace && !args.saving.no_save {
         save(network, args, at)
             .await

@@ -101,6 +101,7 @@ impl Mender<'_> {
         let (mut result, text) = match (first, &view.condition) {
             (Some(first), _) => {
                 self.operator.resume(self.group, self.outbox, first).await?;
+                warn_of_repeats(&view, first);
                 let drops = drops(&view, first);
                 (
                     json!({ "first": first, "drops": drops }),
@@ -194,6 +195,7 @@ impl Mender<'_> {
                  former receiver), and repeat the command with a number"
             );
         }
+        warn_of_repeats(view, first);
         let drops = drops(view, first);
         self.conclude(
             &json!({ "resumed": false, "first": first, "drops": drops, "lost": lost }),
@@ -234,6 +236,18 @@ impl Mender<'_> {
             }
             false => format!("{number}  {key}  {}", escaped(json)),
         }
+    }
+}
+
+/// A sender that has gone back uses numbers again, and the receiver cannot tell whether they stand for the same work.
+fn warn_of_repeats(view: &OutboxView, first: u64) {
+    if let Some(applied) = view.applied
+        && applied >= first
+    {
+        note(format_args!(
+            "warning: the receiver has already applied the messages {first} to {applied}, and applies these numbers again; \
+             any work that the sender repeats arrives twice"
+        ));
     }
 }
 

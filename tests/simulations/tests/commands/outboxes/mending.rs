@@ -173,7 +173,8 @@ fn sender_restored_alone_resumes_at_the_proposal() {
             0,
             &["group", "import", "b0", &file, "--replace", "--no-save"],
         )
-        .await;
+        .await
+        .has("outbox links, so they may wait");
         assert!(holds.release().await.is_err());
         site.pay(0, 1000).await;
 
@@ -186,6 +187,7 @@ fn sender_restored_alone_resumes_at_the_proposal() {
             proposal.json(),
             json!({ "resumed": false, "first": 3, "drops": 1, "lost": 0 })
         );
+        proposal.has("already applied the messages 3 to 3");
         backup.has("does not fit");
         site.run(1, &["verify", &broken])
             .await
@@ -199,7 +201,8 @@ fn sender_restored_alone_resumes_at_the_proposal() {
             .has("at 3 if none was applied, at 4 if all were, or in between");
         site.follow(Code::OutboxWaits, "outbox resume", "3")
             .await
-            .has("drops 1");
+            .has("drops 1")
+            .has("already applied the messages 3 to 3");
         assert_eq!(site.settled().await, [-1011, 1111]);
         until_green(&site.nodes, &[]).await;
     });
