@@ -13,7 +13,7 @@ use super::{
     export, keyed, node,
     operator::fields_at,
     output::{note, print, printable},
-    pause::note_paused,
+    pause::{note_each_paused, note_paused},
     peers::settled,
     replace::{self, UNSAVED},
     signal::{End, Interrupt},
@@ -112,6 +112,8 @@ async fn import(network: &Network, args: &Import, export: Export) -> anyhow::Res
     ));
     if args.paused {
         note_paused(&args.group);
+    } else {
+        note_each_paused(network, &[args.group.as_str()], args.survey.answer_time()).await;
     }
     Ok(())
 }

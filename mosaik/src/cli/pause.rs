@@ -1,7 +1,9 @@
 //! `mosaik group pause` and `unpause`: make a group's timers, leader tasks and outboxes wait, and let them continue.
 
+use std::time::Duration;
+
 use anyhow::Context as _;
-use mosaik_base::status::suggest;
+use mosaik_base::status::{Code, suggest};
 
 use super::{
     args::Pause,
@@ -10,7 +12,9 @@ use super::{
     output::{note, printable},
     signal::{End, Interrupt},
     waiting::announced,
+    watcher,
 };
+use crate::network::Network;
 
 pub(super) async fn run(
     args: Pause,
@@ -37,6 +41,20 @@ pub(super) async fn run(
         }
     }
     Ok(end)
+}
+
+/// Names those of `groups` that are paused. An import keeps an earlier pause, which the operator may have forgotten.
+pub(super) async fn note_each_paused(network: &Network, groups: &[&str], answer_time: Duration) {
+    let survey = Box::pin(watcher::survey(network, answer_time)).await;
+    let problems = survey
+        .statuses()
+        .flat_map(|(_, status)| &status.health.problems);
+    let pauses = Vec::from_iter(problems.filter(|problem| problem.code == Code::GroupPaused));
+    for group in groups {
+        if pauses.iter().any(|pause| pause.subject.name == *group) {
+            note_paused(group);
+        }
+    }
 }
 
 pub(super) fn note_paused(group: &str) {

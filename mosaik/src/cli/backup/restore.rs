@@ -33,6 +33,7 @@ use crate::{
         keyed::{CONCURRENT_KEYS, is_hosted},
         operator,
         output::{note, print, printable},
+        pause::note_each_paused,
         peers::settled,
         replace::{self, UNSAVED},
         signal::{End, Interrupt},
@@ -117,6 +118,9 @@ pub(super) async fn run(args: Restore, interrupt: &Interrupt) -> anyhow::Result<
         note(format_args!("the backup in {} is restored", dir.display()));
         if args.paused {
             note(PAUSED);
+        } else {
+            let names = Vec::from_iter(groups.iter().map(|saved| saved.group.as_str()));
+            note_each_paused(network, &names, args.target.answer_time()).await;
         }
         Ok(End::Done)
     };

@@ -202,6 +202,34 @@ fn paused_restore_and_import_run_nothing_on_the_old_state() {
 }
 
 #[test]
+fn pause_of_an_import_shows_in_the_log_and_after_later_imports() {
+    simulate(async {
+        let chains = Chains::start(Site::new(World::new("paused")), 1, |builder| builder).await;
+        chains.until_active(0).await;
+        let backup = &chains.path("backup");
+        let export = &chains.path("export");
+        succeed(&chains, &["backup", backup]).await;
+        succeed(&chains, &["group", "export", "paused chain", export]).await;
+        let says_paused = async |verb: &[&str]| {
+            let args = [verb, &["--replace", "--no-save"]].concat();
+            let (_, code, notes) = run(chains.command(&args)).await;
+            assert_eq!(code, 0, "{notes:#?}");
+            notes.concat().contains("`paused chain` is paused")
+        };
+        let import = ["group", "import", "paused chain", export];
+        assert!(!says_paused(&import).await);
+
+        let mut log = chains.command(&["group", "log", "paused chain", "--follow"]);
+        log.out.expect("(timers)").await;
+        assert!(says_paused(&["group", "import", "paused chain", export, "--paused"]).await);
+        log.out.expect(r#"(import) {"paused":true}"#).await;
+
+        assert!(says_paused(&import).await);
+        assert!(says_paused(&["restore", backup]).await);
+    });
+}
+
+#[test]
 fn repeated_restore_pauses_the_groups_that_it_skips() {
     simulate(async {
         let lost = Chains::start(Site::new(World::new("lost")), 1, |builder| builder).await;

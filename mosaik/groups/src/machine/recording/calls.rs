@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     machine::{
-        Batch, Entry, Item, ItemReply, MAX_COMMANDS, Outputs, entry::MAX_ITEMS, number,
+        Batch, Entry, Item, ItemReply, MAX_COMMANDS, Outputs, Step, entry::MAX_ITEMS, number,
         state::State, timers::key_text,
     },
     proto::{
@@ -213,6 +213,11 @@ impl Calls {
                     call.timers.push(method.clone());
                     format!("the timer `{method}`")
                 });
+                if let Item::Import(step) = item
+                    && matches!(**step, Step::FinishPaused { .. })
+                {
+                    call.arguments = json!({ "paused": true }).into();
+                }
                 if item.is_firing()
                     && let Some(fired) = logged.fired()
                 {
