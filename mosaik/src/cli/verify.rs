@@ -64,12 +64,30 @@ async fn verify(target: Target<'_>) -> anyhow::Result<()> {
         note(format_args!("`{group}` has no leader with a quorum"));
     }
     if !found.is_equal() {
-        bail!("the members of `{group}` differ at version {version}, or were not all compared");
+        let digests = found
+            .members
+            .iter()
+            .map(|(_, digest)| digest.as_ref().ok().copied());
+        let verdict = verdict(&Vec::from_iter(digests));
+        bail!("at version {version}, the members of `{group}` {verdict}");
     }
     note(format_args!(
         "all members of `{group}` are equal at version {version}"
     ));
     Ok(())
+}
+
+/// Says why members with these digests are not known to be equal.
+fn verdict(digests: &[Option<u64>]) -> String {
+    let given = Vec::from_iter(digests.iter().flatten());
+    let differ = given.iter().any(|digest| *digest != given[0]);
+    let missing = digests.len() - given.len();
+    let uncompared = format!("{missing} of {} gave no digest", digests.len());
+    match (differ, missing) {
+        (true, 0) => "differ".into(),
+        (true, _) => format!("differ, and {uncompared}"),
+        (false, _) => format!("were not all compared: {uncompared}, and no difference was found"),
+    }
 }
 
 pub(super) async fn repair(args: Repair, interrupt: &Interrupt) -> anyhow::Result<End> {
@@ -103,4 +121,22 @@ pub(super) async fn repair(args: Repair, interrupt: &Interrupt) -> anyhow::Resul
         Ok(End::Done)
     })
     .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::verdict;
+
+    #[test]
+    fn verdict_tells_a_difference_from_a_missing_digest() {
+        assert_eq!(verdict(&[Some(1), Some(1), Some(2)]), "differ");
+        assert_eq!(
+            verdict(&[None, Some(1), Some(2)]),
+            "differ, and 1 of 3 gave no digest"
+        );
+        assert_eq!(
+            verdict(&[Some(1), None, Some(1)]),
+            "were not all compared: 1 of 3 gave no digest, and no difference was found"
+        );
+    }
 }
