@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{
     groups::{
-        ExportError,
+        ExportError, ExportRefused,
         recording::{
             Assembler, Beginning, Call, Calls, CharterId, Frame, LogStream, Part, Position, Reader,
             Spans, Writer, is_named,
@@ -108,7 +108,7 @@ pub(super) struct Record {
 
 #[derive(Debug, Args)]
 struct LogSource {
-    /// Keep running, and continue with each new entry, also when members restart
+    /// Wait for the group, and continue with each new entry, also when members restart
     #[arg(long)]
     follow: bool,
     /// Name or id of the member to ask; by default the most up-to-date member that a majority recognizes
@@ -288,7 +288,7 @@ struct Feed<'a> {
     asked_after: Option<Position>,
     /// How often a transfer that has made progress may still fail.
     attempts_left: u32,
-    /// Whether a member has ever accepted the request. Until then, a failure is probably the operator's mistake.
+    /// Whether a member has ever accepted the request. Until then, most failures are probably the operator's mistake.
     has_begun: bool,
     /// The last warning, which is not repeated while its cause lasts.
     warning: Option<String>,
@@ -313,7 +313,8 @@ impl Feed<'_> {
                         Some(ExportError::Refused(_))
                     );
                     self.attempts_left = self.attempts_left.saturating_sub(1);
-                    let tries_again = (follows && self.has_begun) || self.attempts_left > 0;
+                    let may_pass = self.has_begun || may_be_unfounded(&error);
+                    let tries_again = (follows && may_pass) || self.attempts_left > 0;
                     if !tries_again || is_refused {
                         let group = printable(self.group);
                         return Err(error.context(format!("cannot read the log of `{group}`")));
@@ -353,6 +354,17 @@ impl Feed<'_> {
         }
         self.warning = Some(warning);
     }
+}
+
+/// Whether the failure is that of a group which is not founded yet. A follower often starts together with the members.
+fn may_be_unfounded(error: &anyhow::Error) -> bool {
+    matches!(
+        error.downcast_ref::<ExportError>(),
+        Some(ExportError::NoMember { .. })
+    ) || matches!(
+        error.downcast_ref::<ExportRefused>(),
+        Some(ExportRefused::NoState)
+    )
 }
 
 /// Prints the calls in the parts of a recording.

@@ -347,6 +347,22 @@ fn log_continues_after_its_reader_has_stalled() {
 }
 
 #[test]
+fn follower_waits_for_a_group_that_is_not_founded() {
+    simulate(async {
+        let mut site = Site::new(World::new("early recording"));
+        let node = site.add_node(site.durable()).await;
+        let file = site.path("till.recording");
+        let record = ["group", "record", "till", &file];
+        check_failure(site.command(&record), "no member is known").await;
+
+        let mut recorder = site.command(&["group", "record", "till", &file, "--follow"]);
+        recorder.err.expect("trying again").await;
+        let _till = deployed::Till::join(&node);
+        recorder.err.expect("begins at entry").await;
+    });
+}
+
+#[test]
 fn followed_panic_is_marked_and_skipped_in_replay() {
     simulate(async {
         let shop = Shop::open().await;
