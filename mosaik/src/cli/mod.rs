@@ -55,6 +55,7 @@ mod reach;
 mod recording;
 mod recover;
 mod replace;
+mod roster;
 mod run;
 mod schema;
 mod secrets;

@@ -15,6 +15,7 @@ use crate::{
     cli::{
         admission,
         output::{Output, Reader},
+        roster::{Roster, take_goodbyes},
         signal::End,
         watcher,
     },
@@ -114,12 +115,19 @@ async fn nonempty_survey(network: &Network, limit: Duration) -> anyhow::Result<S
     Ok(survey)
 }
 
-/// Prints a survey as JSON at each interval.
+/// Prints a survey as JSON at each interval. Its problems include the nodes that have vanished.
 pub(super) async fn repeat(network: &Network, limit: Duration) -> anyhow::Result<End> {
+    let mut events = network.discovery().events();
+    let mut roster = Roster::default();
     loop {
         rt::sleep(INTERVAL).await;
         let survey = watcher::survey(network, limit).await;
-        if print(&as_json(&survey).to_string())? == Reader::Gone {
+        let goodbyes = take_goodbyes(network, &mut events, &survey);
+        let complete = roster.complete(&survey, &goodbyes, rt::unix_millis());
+        let mut json = as_json(&survey);
+        json["problems"] = json!(complete.problems());
+        remove_offsets(&mut json["problems"]);
+        if print(&json.to_string())? == Reader::Gone {
             return Ok(End::Done);
         }
     }

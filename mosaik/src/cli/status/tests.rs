@@ -61,8 +61,8 @@ fn words(line: &str) -> String {
 fn top_sorts_by_urgency_rate_and_lag() {
     let mut screen = Screen::default();
     assert_eq!(draw(&mut screen, (100, 20))[0], "looking for nodes");
-    screen.update(survey(1));
-    screen.update(survey(3));
+    screen.update(survey(1), &[], 0);
+    screen.update(survey(3), &[], 0);
     let lines = draw(&mut screen, (100, 20));
     assert_eq!(lines[0], "3 node(s), 3 ready, 1 problem");
     assert_eq!(lines[1], r#"fault topic `a\u{1b}[2J\n"b"`: nobody reads"#);
@@ -94,7 +94,7 @@ fn top_shows_whole_problems_at_any_width() {
     });
     let nodes = vec![node(1, |status| status.health.problems.extend(problems))];
     let mut screen = Screen::default();
-    screen.update(Survey { nodes });
+    screen.update(Survey { nodes }, &[], 0);
     let shows = |screen: &mut Screen, width, text: &str| {
         draw(screen, (width, 30))
             .concat()
@@ -116,7 +116,7 @@ fn top_shows_whole_problems_at_any_width() {
         screen.press(KeyEvent::from(key));
     }
     assert!(shows(&mut screen, 80, &format!("{cause}8 on node-1: act")));
-    screen.update(Survey::default());
+    screen.update(Survey::default(), &[], 0);
     assert!(shows(&mut screen, 80, "all nodes are gone"));
 }
 
@@ -164,11 +164,28 @@ fn methods_combine_servers_and_clients() {
 }
 
 #[test]
+fn top_counts_a_vanished_node_but_not_one_that_has_left() {
+    let first = |count: u8| Survey {
+        nodes: (1..=count).map(|number| node(number, |_| ())).collect(),
+    };
+    let mut screen = Screen::default();
+    screen.update(first(3), &[], 0);
+    screen.update(first(1), &[node(3, |_| ()).peer], 1000);
+    let lines = draw(&mut screen, (100, 20));
+    assert_eq!(lines[0], "2 node(s), 1 ready, 1 problem");
+    assert!(lines[1].contains("node-2"), "{lines:#?}");
+}
+
+#[test]
 fn top_scrolls_to_the_last_node_on_any_screen() {
     let mut screen = Screen::default();
-    screen.update(Survey {
-        nodes: (0..100).map(|number| node(number, |_| ())).collect(),
-    });
+    screen.update(
+        Survey {
+            nodes: (0..100).map(|number| node(number, |_| ())).collect(),
+        },
+        &[],
+        0,
+    );
     for _ in 0..12 {
         screen.press(KeyEvent::from(KeyCode::PageDown));
     }

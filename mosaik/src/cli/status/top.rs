@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context as _, bail};
 use futures::{StreamExt as _, stream};
-use mosaik_base::{rt, status::suggestion::commands_in};
+use mosaik_base::{id::PeerId, rt, status::suggestion::commands_in};
 use ratatui::{
     Frame,
     crossterm::event::{self, Event, KeyCode, KeyEvent, KeyEventKind, KeyModifiers},
@@ -23,7 +23,12 @@ use super::{
     tables::{self, Order, Table},
 };
 use crate::{
-    cli::{admission, signal::End, watcher},
+    cli::{
+        admission,
+        roster::{Roster, take_goodbyes},
+        signal::End,
+        watcher,
+    },
     insight::{Finding, Severity, Survey},
     network::Network,
 };
@@ -47,6 +52,7 @@ pub(super) async fn run(network: &Network, limit: Duration) -> anyhow::Result<En
         rt::sleep(INTERVAL).await;
         watcher::survey(network, limit).await
     }));
+    let mut events = network.discovery().events();
     let mut screen = Screen::default();
     let mut has_changed = true;
     loop {
@@ -56,7 +62,8 @@ pub(super) async fn run(network: &Network, limit: Duration) -> anyhow::Result<En
                 .context("cannot draw")?;
         }
         if let Ok(Some(survey)) = rt::timeout(KEY_POLL, surveys.next()).await {
-            screen.update(survey);
+            let goodbyes = take_goodbyes(network, &mut events, &survey);
+            screen.update(survey, &goodbyes, rt::unix_millis());
             screen.refusal = admission::refusal(network);
             has_changed = true;
         }
@@ -83,7 +90,11 @@ impl Drop for Restore {
 /// The content of the terminal.
 #[derive(Debug, Default)]
 pub(super) struct Screen {
+    /// The source of the tables, which must agree with `mosaik status` on whether a node may stop.
     now: Survey,
+    /// `now` and the vanished nodes, for the headline and the problems.
+    complete: Survey,
+    roster: Roster,
     /// Why the network refuses this command.
     refusal: Option<String>,
     /// Empty until the first survey.
@@ -98,7 +109,9 @@ pub(super) struct Screen {
 }
 
 impl Screen {
-    pub(super) fn update(&mut self, survey: Survey) {
+    /// `at` is the time of the survey, in milliseconds since 1970.
+    pub(super) fn update(&mut self, survey: Survey, goodbyes: &[PeerId], at: u64) {
+        self.complete = self.roster.complete(&survey, goodbyes, at);
         self.tables = tables::all(&survey, Some(&self.now));
         self.tab = self.tab.min(self.tables.len() - 1);
         self.has_seen_nodes |= !survey.nodes.is_empty();
@@ -165,19 +178,19 @@ impl Screen {
                 "all nodes are gone, or this machine is cut off",
                 style(Some(Severity::Fault)),
             ),
-            (false, _) => Line::from(tables::headline(&self.now)).bold(),
+            (false, _) => Line::from(tables::headline(&self.complete)).bold(),
         }
     }
 
     /// The lines of each problem.
     fn problems(&self, width: usize) -> Vec<Vec<Line<'static>>> {
         let lines = |finding: &Finding| {
-            let [cause, remedy] = tables::problem_lines(&self.now, finding)
+            let [cause, remedy] = tables::problem_lines(&self.complete, finding)
                 .map(|text| wrapped(&text, width).into_iter());
             let cause = cause.map(|line| Line::styled(line, style(Some(finding.problem.severity))));
             cause.chain(remedy.map(Line::from)).collect()
         };
-        self.now.problems().iter().map(lines).collect()
+        self.complete.problems().iter().map(lines).collect()
     }
 
     pub(super) fn draw(&mut self, frame: &mut Frame<'_>) {

@@ -9,11 +9,9 @@ use std::{
 use anyhow::Context as _;
 use bytes::Bytes;
 use clap::{Args, Subcommand, ValueEnum};
-use futures::FutureExt as _;
-use mosaik_base::{id::PeerId, rt};
-use mosaik_net::discovery::{DepartReason, Event, Events};
+use mosaik_base::rt;
 use serde_json::json;
-use tokio::{net::TcpListener, task::coop::unconstrained};
+use tokio::net::TcpListener;
 
 use super::{flow::Flow, notation, server, tracker::Tracker, view::Viewer};
 use crate::{
@@ -22,6 +20,7 @@ use crate::{
         node,
         output::{note, print},
         peers,
+        roster::take_goodbyes,
         signal::{End, Interrupt},
         watcher::{self, Watcher},
     },
@@ -162,12 +161,7 @@ async fn refresh(network: &Network, view: &Mutex<Bytes>, limit: Duration) -> any
     loop {
         let next = rt::now() + INTERVAL;
         let survey = watcher::survey(network, limit).await;
-        let mut goodbyes = take_goodbyes(&mut events);
-        if survey.nodes.is_empty() {
-            // A survey omits the other commands once no node is left beside them. They have not vanished.
-            let catalog = network.discovery().catalog();
-            goodbyes.extend(catalog.iter().map(|entry| entry.peer()));
-        }
+        let goodbyes = take_goodbyes(network, &mut events, &survey);
         let json;
         (json, viewer) =
             rt::blocking(move || (viewer.render(survey, &goodbyes, rt::unix_millis()), viewer))
@@ -175,21 +169,6 @@ async fn refresh(network: &Network, view: &Mutex<Bytes>, limit: Duration) -> any
         *rt::lock(view) = json?.into();
         rt::sleep_until(next).await;
     }
-}
-
-/// Reads all waiting events, and returns the peers that have announced their departure.
-fn take_goodbyes(events: &mut Events) -> Vec<PeerId> {
-    let mut peers = Vec::new();
-    while let Some(Some(event)) = unconstrained(events.next()).now_or_never() {
-        if let Event::Departed {
-            peer,
-            reason: DepartReason::Left,
-        } = event
-        {
-            peers.push(peer);
-        }
-    }
-    peers
 }
 
 async fn graph(network: &Network, args: &Graph) -> anyhow::Result<End> {

@@ -1,6 +1,5 @@
 //! `mosaik ui` and `mosaik graph`: pictures of a network, drawn from one survey each second.
 //!
-//! - `roster` keeps the nodes that have vanished, which no survey has any longer.
 //! - `tracker` remembers the last statuses of each node, and turns their counters into rates.
 //! - `flow` folds the nodes into programs, and connects the programs with topics, services and groups.
 //! - `notation` prints a flow as DOT or Mermaid, and `layout` places a flow on the page.
@@ -11,7 +10,6 @@ mod command;
 mod flow;
 mod layout;
 mod notation;
-mod roster;
 mod server;
 mod timeline;
 mod tracker;

@@ -13,12 +13,15 @@ use serde_json::{Value, json};
 use super::{
     flow::{Flow, node_state},
     layout::Layout,
-    roster::Roster,
     timeline::Timeline,
     tracker::Tracker,
 };
 use crate::{
-    cli::{backlogs, methods, stored},
+    cli::{
+        backlogs, methods,
+        roster::{Roster, tell_names_apart},
+        stored,
+    },
     insight::{Finding, Node, Survey},
 };
 
@@ -215,16 +218,6 @@ fn column(group: &Group, survey: &Survey) -> Value {
     })
 }
 
-/// A survey's names are unique only among its own nodes. Adds the id to each later node whose name is taken.
-fn tell_names_apart(nodes: &mut [Node], surveyed: usize) {
-    let mut taken = BTreeSet::new();
-    for (index, node) in nodes.iter_mut().enumerate() {
-        if !taken.insert(node.name.clone()) && index >= surveyed {
-            node.name = format!("{}#{}", node.name, node.peer.short());
-        }
-    }
-}
-
 /// A node's part in a group, from the node's `own` view and from the `best` view of all members.
 fn cell(peer: PeerId, own: Option<&Group>, best: &Group) -> Value {
     let voter = best.voters.iter().find(|voter| voter.peer == peer);
@@ -280,7 +273,7 @@ fn table(headers: &[&str], rows: &[impl serde::Serialize]) -> Value {
 mod tests {
     use super::*;
     use crate::{
-        cli::ui::roster::KEPT_MS,
+        cli::roster::KEPT_MS,
         insight::{Missing, Offers, Silence, samples},
     };
 

@@ -44,6 +44,27 @@ fn slow_node_is_silent_unless_the_timeout_is_longer() {
 }
 
 #[test]
+fn top_keeps_the_problem_of_a_node_that_has_vanished() {
+    simulate(async {
+        let mut site = Site::new(World::new("vanishing"));
+        site.add_node(site.builder()).await;
+        let host = simulation().host("doomed");
+        let _doomed = site.builder().start_on(host.clone()).await;
+        let mut top = site.command(&["top", "--json"]);
+        let mut survey_of = async |nodes: usize| loop {
+            let survey = crate::value(&top.out.line().await.unwrap());
+            if survey["nodes"].as_array().unwrap().len() == nodes {
+                break survey;
+            }
+        };
+        within(survey_of(2)).await;
+        within(host.kill()).await;
+        let problems = within(survey_of(1)).await["problems"].to_string();
+        assert!(problems.contains("node_silent"), "{problems}");
+    });
+}
+
+#[test]
 fn short_timeout_silences_a_node_that_meets_the_default() {
     simulate(async {
         let nodes = Twins::new(Duration::from_millis(200)).await;

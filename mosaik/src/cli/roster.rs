@@ -1,11 +1,19 @@
-//! The nodes that the page lists, which include those that have vanished.
+//! The nodes that `mosaik ui` and `mosaik top` know, which include those that have vanished.
 //!
 //! The catalog drops a dead node within seconds, and later surveys know nothing of it. A picture of those surveys alone
 //! would look better with each crash, so the roster keeps every node that has not said goodbye.
 
-use mosaik_base::{compact::VecMap, id::PeerId};
+use std::collections::BTreeSet;
 
-use crate::insight::{Node, Silence, Survey};
+use futures::FutureExt as _;
+use mosaik_base::{compact::VecMap, id::PeerId};
+use mosaik_net::discovery::{DepartReason, Event, Events};
+use tokio::task::coop::unconstrained;
+
+use crate::{
+    insight::{Node, Silence, Survey},
+    network::Network,
+};
 
 /// How long a vanished node stays listed, in milliseconds: ten minutes.
 pub(super) const KEPT_MS: u64 = 600_000;
@@ -65,6 +73,15 @@ impl Roster {
         });
         self.forget_replaced();
         left
+    }
+
+    /// Like [`update`](Self::update), but returns the survey with the vanished nodes as silent ones.
+    pub(super) fn complete(&mut self, survey: &Survey, goodbyes: &[PeerId], at: u64) -> Survey {
+        self.update(survey, goodbyes, at);
+        let mut complete = survey.clone();
+        complete.nodes.extend(self.vanished().cloned());
+        tell_names_apart(&mut complete.nodes, survey.nodes.len());
+        complete
     }
 
     /// The nodes that have left the catalog without a goodbye, in the form of silent nodes.
@@ -139,5 +156,39 @@ impl Listed {
             && self.joined_at > last.at
             && own.own_name == last.own_name
             && self.silent.offers == former.silent.offers
+    }
+}
+
+/// Reads all waiting events, and returns the peers that have announced their departure.
+pub(super) fn take_goodbyes(
+    network: &Network,
+    events: &mut Events,
+    survey: &Survey,
+) -> Vec<PeerId> {
+    let mut peers = Vec::new();
+    while let Some(Some(event)) = unconstrained(events.next()).now_or_never() {
+        if let Event::Departed {
+            peer,
+            reason: DepartReason::Left,
+        } = event
+        {
+            peers.push(peer);
+        }
+    }
+    if survey.nodes.is_empty() {
+        // A survey omits the other commands once no node is left beside them. They have not vanished.
+        let catalog = network.discovery().catalog();
+        peers.extend(catalog.iter().map(|entry| entry.peer()));
+    }
+    peers
+}
+
+/// A survey's names are unique only among its own nodes. Adds the id to each later node whose name is taken.
+pub(super) fn tell_names_apart(nodes: &mut [Node], surveyed: usize) {
+    let mut taken = BTreeSet::new();
+    for (index, node) in nodes.iter_mut().enumerate() {
+        if !taken.insert(node.name.clone()) && index >= surveyed {
+            node.name = format!("{}#{}", node.name, node.peer.short());
+        }
     }
 }
