@@ -140,6 +140,14 @@ impl<B> Item<B> {
         matches!(self, Self::Fire { .. } | Self::FireFairly { .. })
     }
 
+    /// Whether this item holds values of the program's types, or runs their code.
+    pub(crate) fn uses_types(&self) -> bool {
+        match self {
+            Self::Switch(_) | Self::SwitchInPlace(_) | Self::Import(_) => true,
+            _ => self.batch().is_some() || self.is_firing(),
+        }
+    }
+
     /// The client on whose behalf a node has sent this item.
     pub(crate) fn principal(&self) -> Option<Principal> {
         match self {
@@ -377,14 +385,7 @@ impl Item {
 impl<B> Entry<B> {
     /// Whether the entry may run code that another build has changed.
     pub(crate) fn runs_user_code(&self) -> bool {
-        self.items.iter().any(|item| {
-            item.batch().is_some()
-                || item.is_firing()
-                || matches!(
-                    item,
-                    Item::Switch(_) | Item::SwitchInPlace(_) | Item::Import(_)
-                )
-        })
+        self.items.iter().any(Item::uses_types)
     }
 }
 

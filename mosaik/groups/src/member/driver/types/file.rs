@@ -374,7 +374,7 @@ pub(crate) async fn holds_values(log: &GroupLog) -> Result<bool, DriverExit> {
     if state.purged.is_some() || state.metadata.contains_key(&log_metadata::SNAPSHOT_KEY) {
         return Ok(true);
     }
-    has_item(log, is_value).await
+    has_item(log, |item| item.uses_types()).await
 }
 
 /// Whether the last order in a log without values is a hold.
@@ -413,15 +413,6 @@ async fn has_item(
             return Ok(true);
         }
     }
-}
-
-fn is_value(item: &Item<&[u8]>) -> bool {
-    item.batch().is_some()
-        || matches!(
-            item,
-            Item::Import(_) | Item::Switch(_) | Item::SwitchInPlace(_)
-        )
-        || item.is_firing()
 }
 
 #[cfg(test)]
