@@ -125,6 +125,13 @@ macro_rules! version {
                 async move { member.has_member("Order.at".into()).await }.boxed()
             }
 
+            /// Forces a new cluster on a member, and returns whether that has succeeded.
+            #[allow(dead_code, reason = "the tests recover only one version")]
+            pub(super) async fn recover(network: &Network) -> bool {
+                let member = desk::<State>(network).upgrade_after(Duration::ZERO).join();
+                member.recover().await.is_ok()
+            }
+
             /// The program with the group, the program with the store, and the group without a delay.
             pub(super) const PROGRAMS: [Program; 3] = [
                 |network| Arc::new(StateGroup::from(desk(network).join())),
@@ -192,15 +199,7 @@ impl Deployment {
             latency: Duration::from_millis(10),
             ..Conditions::default()
         });
-        let report = self.on(0, async |(network, _)| {
-            network.groups().report("desk").await
-        });
-        let leader = report.await.unwrap().best().unwrap().leader;
-        let at = self
-            .hosts
-            .iter()
-            .position(|host| Some(host.peer()) == leader)
-            .unwrap();
+        let at = self.leading_host().await;
         let Some(delay) = delay else {
             self.place(at).await;
             self.upgrade(at, Upgrade::Release).await.unwrap();
@@ -211,6 +210,24 @@ impl Deployment {
         let asked = self.on(at, |(network, _)| has_field(&network));
         let ((), has_switched) = futures::join!(self.place(at), asked);
         !has_switched.unwrap()
+    }
+
+    async fn leading_host(&self) -> usize {
+        let report = self.on(0, async |(network, _)| {
+            network.groups().report("desk").await
+        });
+        let leader = report.await.unwrap().best().unwrap().leader;
+        let mut hosts = self.hosts.iter();
+        hosts.position(|host| Some(host.peer()) == leader).unwrap()
+    }
+
+    /// Replaces each member with `program`, which has no delay, while the switch is held. Places no order.
+    async fn start_held(&self, program: Program) {
+        self.upgrade(0, Upgrade::Hold).await.unwrap();
+        for at in 0..3 {
+            self.start(at, program).await;
+            self.until_all_vote(at).await;
+        }
     }
 
     /// Checks that the switch does not come, and that each member explains the reason with `words`.
@@ -287,11 +304,7 @@ fn early_value_just_before_the_switch_is_kept() {
     let outcomes = [None, Some(0), Some(10), Some(30), Some(1000)].map(|delay| {
         let mut outcome = (false, 0);
         with_deployment(10, false, [old::PROGRAMS[0]; 3], async |deployment| {
-            deployment.upgrade(0, Upgrade::Hold).await.unwrap();
-            for at in 0..3 {
-                deployment.start(at, late::PROGRAMS[2]).await;
-                deployment.until_all_vote(at).await;
-            }
+            deployment.start_held(late::PROGRAMS[2]).await;
             let is_early = deployment
                 .place_around_release(delay, late::has_field)
                 .await;
@@ -309,6 +322,36 @@ fn early_value_just_before_the_switch_is_kept() {
     });
     // The orders must lie before the count, between the count and the switch, and after the switch.
     assert_matches!(outcomes, [(true, 0), (true, 1), .., (false, 1)]);
+}
+
+#[test]
+#[ignore = "long"]
+fn recovery_that_replays_the_switch_keeps_early_value() {
+    let schemas = [3, 9].map(|delay| {
+        let mut schema = 0;
+        Simulation::DEFAULT.seed(10).hosts(3).run(async |world| {
+            let deployment = Deployment::found(world, true, [old::PROGRAMS[0]; 3]).await;
+            deployment.start_held(late::PROGRAMS[2]).await;
+            let leader = deployment.leading_host().await;
+            let placed = deployment.place_around_release(Some(0), late::has_field);
+            assert!(placed.await);
+
+            // A snapshot follows each committed switch, so the followers must die before they acknowledge this one. The
+            // leader proposes it about when the order is committed, and would have their answers 20 ms later.
+            world.sleep(Duration::from_millis(delay)).await;
+            let followers = [1, 2].map(|step| &deployment.hosts[(leader + step) % 3]);
+            join_all(followers.map(Host::kill)).await;
+            let recover = async |(network, _): Node| late::recover(&network).await;
+            let is_recovered = async || deployment.on(leader, recover).await;
+            deployment.until_async("recovered", is_recovered).await;
+
+            assert_eq!(deployment.memos(leader).await, 1, "after {delay} ms");
+            schema = deployment.schema(leader).await.number;
+        });
+        schema
+    });
+    // The early value holds a new switch back, so only the replayed one can have changed the schema.
+    assert!(schemas.contains(&1), "no recovery has replayed the switch");
 }
 
 #[test]
