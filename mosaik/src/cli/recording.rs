@@ -228,10 +228,11 @@ async fn log(args: &Log, interrupt: &Interrupt) -> anyhow::Result<End> {
 }
 
 fn print_file(path: &Path, printer: &mut Printer, interrupt: &Interrupt) -> anyhow::Result<End> {
-    if let Some(spans) = Spans::of_file(path)? {
+    let file = File::open(path)?;
+    if let Some(spans) = Spans::of_file(&file)? {
         printer.choose_charter(&spans)?;
     }
-    let mut reader = Reader::new(Box::new(File::open(path)?), Assembler::default())?;
+    let mut reader = Reader::new(Box::new(file), Assembler::default())?;
     while !printer.is_pipe_closed
         && let Some(part) = reader.next_part()?
     {

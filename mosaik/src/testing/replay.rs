@@ -5,7 +5,7 @@ use std::{
     fs::File,
     io::Write,
     marker::PhantomData,
-    path::{Path, PathBuf},
+    path::Path,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -99,12 +99,15 @@ impl<S: ListedStore> Replay<S> {
 
 impl<M> Replay<M> {
     fn new(of: &'static StateType, path: &Path) -> Result<Self, ReplayError> {
+        let (rerun, file) = open(of, path).map_err(|error| match error {
+            ReplayError::Io(why) => {
+                ReplayError::Io(format!("cannot open {}: {why}", path.display()))
+            }
+            other => other,
+        })?;
         Ok(Self {
-            rerun: open(of, path)?,
-            places: Places {
-                path: path.into(),
-                known: None,
-            },
+            rerun,
+            places: Places { file, known: None },
             state: PhantomData,
         })
     }
@@ -197,16 +200,10 @@ impl<M> fmt::Debug for Replay<M> {
     }
 }
 
-fn open(of: &'static StateType, path: &Path) -> Result<Rerun, ReplayError> {
-    File::open(path)
-        .map_err(ReplayError::from)
-        .and_then(|file| Rerun::open(of, Box::new(file)))
-        .map_err(|error| match error {
-            ReplayError::Io(why) => {
-                ReplayError::Io(format!("cannot open {}: {why}", path.display()))
-            }
-            other => other,
-        })
+fn open(of: &'static StateType, path: &Path) -> Result<(Rerun, File), ReplayError> {
+    let file = File::open(path)?;
+    let rerun = Rerun::open(of, Box::new(file.try_clone()?))?;
+    Ok((rerun, file))
 }
 
 fn stop_before(
@@ -267,7 +264,8 @@ fn stop_before_time(
 
 /// Remembers which charters a recording has, so that a replay with many stops searches its file only once.
 struct Places {
-    path: PathBuf,
+    /// The file that the replay reads. Its path may lead to another file by now, for example after a rotation.
+    file: File,
     /// The length of the file at the last search, and the result.
     known: Option<(u64, Spans)>,
 }
@@ -275,10 +273,10 @@ struct Places {
 impl Places {
     /// Searches again if the file has grown, as it does during `mosaik group record --follow`.
     fn spans(&mut self) -> Result<&Spans, ReplayError> {
-        let len = self.path.metadata()?.len();
+        let len = self.file.metadata()?.len();
         let spans = match self.known.take() {
             Some((searched, spans)) if searched == len => spans,
-            _ => Spans::of_file(&self.path)?.ok_or_else(|| {
+            _ => Spans::of_file(&self.file)?.ok_or_else(|| {
                 let why = "a pipe cannot be searched for it, so save the recording to a file";
                 ReplayError::OutOfReach(why.into())
             })?,

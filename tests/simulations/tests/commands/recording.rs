@@ -577,6 +577,28 @@ fn export_before_mistake_takes_the_group_back() {
 }
 
 #[test]
+fn stop_after_rotation_searches_the_open_file() {
+    simulate(async {
+        let shop = Shop::open().await;
+        // The entries fill several pages, so the replay has to read on after the search.
+        let customer = "ann".repeat(30_000);
+        for _ in 0..30 {
+            shop.charge(&customer, 100).await;
+        }
+        shop.record().await;
+        let (calls, _) = calls_in(&shop.file).await;
+        let mut replay = shop.replay::<deployed::Till>();
+        fs::rename(&shop.file, shop.site.path("rotated.recording")).unwrap();
+        fs::write(&shop.file, "another file").unwrap();
+
+        replay.stop_before(index(calls.last().unwrap())).unwrap();
+        assert_eq!(replay.read(|till| till.fees), Ok(58));
+        replay.run().unwrap();
+        assert_eq!(replay.read(|till| till.fees), Ok(60));
+    });
+}
+
+#[test]
 fn index_that_repeats_after_restore_needs_its_charter() {
     simulate(async {
         let lost = Shop::open().await;

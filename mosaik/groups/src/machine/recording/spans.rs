@@ -4,7 +4,12 @@
 //! may reuse the indexes of the earlier one. So an index alone is no place, and only a pass over the whole file
 //! shows whether it has one meaning.
 
-use std::{fmt, fs::File, ops::RangeInclusive, path::Path};
+use std::{
+    fmt,
+    fs::File,
+    io::{Seek as _, SeekFrom},
+    ops::RangeInclusive,
+};
 
 use data_encoding::HEXLOWER;
 
@@ -32,11 +37,22 @@ struct Span {
 
 impl Spans {
     /// Reads a whole recording. Returns `None` for a pipe, which cannot be read twice.
-    pub fn of_file(path: &Path) -> Result<Option<Self>, ReplayError> {
-        if !path.metadata()?.is_file() {
+    ///
+    /// Puts the file's cursor back, so a reader that shares the file continues undisturbed.
+    pub fn of_file(mut file: &File) -> Result<Option<Self>, ReplayError> {
+        if !file.metadata()?.is_file() {
             return Ok(None);
         }
-        let mut reader = Reader::new(Box::new(File::open(path)?), Assembler::default())?;
+        let source = file.try_clone()?;
+        let cursor = file.stream_position()?;
+        file.rewind()?;
+        let spans = Self::read(source);
+        file.seek(SeekFrom::Start(cursor))?;
+        spans.map(Some)
+    }
+
+    fn read(file: File) -> Result<Self, ReplayError> {
+        let mut reader = Reader::new(Box::new(file), Assembler::default())?;
         let mut spans = Self::default();
         let mut current = 0;
         loop {
@@ -48,7 +64,7 @@ impl Spans {
                 Ok(Some(Part::Entries(entries))) => spans.0[current].extend(&entries),
                 Ok(Some(Part::Types(_) | Part::Digests(_))) => {}
                 // The search ends at a damaged record, so the earlier entries stay usable. A replay that reaches it reports the damage.
-                Ok(None) | Err(ReplayError::Damaged(_)) => return Ok(Some(spans)),
+                Ok(None) | Err(ReplayError::Damaged(_)) => return Ok(spans),
                 Err(error) => return Err(error),
             }
         }
