@@ -24,7 +24,7 @@ use super::{
 use crate::{
     machine::{
         Batch, Entry, Item, ItemReply, MAX_COMMANDS, Outputs, Step, entry::MAX_ITEMS, number,
-        state::State, timers::key_text,
+        state::State, timers::key_text, unsealed::Panic,
     },
     proto::{
         blob::Blob,
@@ -174,12 +174,16 @@ impl Calls {
         if !matches!(logged.record.kind, Kind::Commands { .. }) {
             return Ok(());
         }
-        let entry = Entry::decode(&logged.record.payload)
+        let (entry, seal) = Entry::decode_sealed(&logged.record.payload)
             .map_err(|error| ReplayError::Damaged(format!("entry {index} is invalid: {error}")))?;
         self.now = self.now.max(entry.now.min(MAX_TIME));
         self.sessions.elapse(entry.uptime);
 
-        let failures = logged.failures();
+        // An entry without a seal doesn't say which timers it has run.
+        let (failures, fired) = match seal {
+            Some(seal) => (seal.failures, Some(seal.fired)),
+            None => (logged.panics.iter().map(Panic::failure).collect(), None),
+        };
         for (place, item) in (0..).zip(&entry.items) {
             let panic = failures.iter().find(|failure| failure.item == place);
             let mut call = Call {
@@ -219,7 +223,7 @@ impl Calls {
                     call.arguments = json!({ "paused": true }).into();
                 }
                 if item.is_firing()
-                    && let Some(fired) = logged.fired()
+                    && let Some(fired) = &fired
                 {
                     self.name_timers(&mut call, fired);
                 }
@@ -230,18 +234,18 @@ impl Calls {
     }
 
     /// Lists the timers of a firing as its arguments, each as an object with its method and its key.
-    fn name_timers(&self, call: &mut Call, fired: Vec<FiredTimer>) {
+    fn name_timers(&self, call: &mut Call, fired: &[FiredTimer]) {
         // A switch can give a method another type of key, so the newest schema comes first.
         let schemas = self.schemas.iter().rev();
         let declared = Vec::from_iter(schemas.flat_map(|(_, schema)| schema.timers()));
         let mut listed = Vec::new();
         for FiredTimer { item, method, key } in fired {
-            if item == call.item {
-                let known = declared.iter().find(|known| known.name == method);
-                let key = known.and_then(|known| key_text(&known.key, &key));
+            if *item == call.item {
+                let known = declared.iter().find(|known| known.name == *method);
+                let key = known.and_then(|known| key_text(&known.key, key));
                 let key = JsonText::of_serialized(key.unwrap_or_else(|| "null".into()));
                 listed.push(JsonText::object([(method.as_str(), key)]));
-                call.timers.push(method);
+                call.timers.push(method.clone());
             }
         }
         call.arguments = JsonText::array(listed);

@@ -12,11 +12,11 @@ use serde::{Deserialize, Serialize};
 
 use super::error::ReplayError;
 use crate::{
-    machine::{Entry, state::State, unsealed::Panic},
+    machine::{state::State, unsealed::Panic},
     proto::{
         founding::charter::CharterId,
         log_id::{LogId, MAX_INDEX},
-        seal::{Failure, FiredTimer, Point},
+        seal::Point,
     },
     schema::GroupSchema,
     storage::{Kind, Record},
@@ -77,22 +77,6 @@ impl Logged {
         // The time is the first field of an entry.
         let (time, _) = wire::decode_first(&self.record.payload).ok()?;
         matches!(self.record.kind, Kind::Commands { .. }).then_some(time)
-    }
-
-    /// The timers that this entry has run. An entry without a seal doesn't say.
-    pub(super) fn fired(&self) -> Option<Vec<FiredTimer>> {
-        // The reader of the entry reports a malformed one.
-        let (_, seal) = Entry::decode_sealed(&self.record.payload).ok()?;
-        Some(seal?.fired)
-    }
-
-    /// The calls and timers of this entry that have failed.
-    pub fn failures(&self) -> Vec<Failure> {
-        match Entry::decode_sealed(&self.record.payload) {
-            Ok((_, Some(seal))) => seal.failures,
-            // The reader of the entry reports a malformed one.
-            Ok((_, None)) | Err(_) => self.panics.iter().map(Panic::failure).collect(),
-        }
     }
 }
 
