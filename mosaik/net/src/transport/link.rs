@@ -9,7 +9,7 @@ use mosaik_base::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{CloseCode, Closed, Connection, RecvHalf, SendHalf};
+use super::{CloseCode, Closed, Connection, RecvHalf, SendHalf, within};
 
 /// Bytes read ahead at first. Most links of an idle group never carry more.
 const MIN_READ_SIZE: usize = 512;
@@ -17,6 +17,8 @@ const MIN_READ_SIZE: usize = 512;
 const MAX_READ_SIZE: usize = 16 * 1024;
 /// The buffer for a large frame grows by at most this factor at once, so that a header alone reserves little memory.
 const MAX_GROWTH: usize = 64;
+/// The bytes of a frame whose departure counts as progress.
+const PROGRESS_STEP: usize = 64 * 1024;
 
 /// A stream that carries frames of type `Tx` one way and `Rx` the other.
 #[derive(Debug)]
@@ -80,6 +82,20 @@ impl<T: Serialize> LinkSender<T> {
     pub async fn send(&mut self, message: &T) -> Result<(), LinkError> {
         let frame = wire::encode_frame(message, self.limit)?;
         self.half.write_all(&frame).await
+    }
+
+    /// Sends one frame, however long its transfer takes. Fails with [`LinkError::TIMED_OUT`] if the peer makes no room
+    /// for the time `stall`.
+    pub async fn send_unless_stalled(
+        &mut self,
+        message: &T,
+        stall: Duration,
+    ) -> Result<(), LinkError> {
+        let frame = wire::encode_frame(message, self.limit)?;
+        for piece in frame.chunks(PROGRESS_STEP) {
+            within(stall, self.half.write_all(piece)).await?;
+        }
+        Ok(())
     }
 
     /// Sends the end marker and waits until the peer has acknowledged all data.
