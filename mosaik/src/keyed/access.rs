@@ -270,7 +270,7 @@ impl Access {
         let request = Bytes::from(wire::encode(&HostRequest::OfKeyed(request)).ok()?);
         let asked = async {
             let mut line = self.reach.line(self.directory.id(), host).await?;
-            line.ask(request).await
+            line.ask(request, None).await
         };
         let answer = Box::pin(asked).await.inspect_err(
             |error| tracing::debug!(?error, host = %host.short(), "a host does not answer"),

@@ -60,7 +60,7 @@ impl Inquiry {
     ) -> Option<T> {
         let request = HostRequest::<()>::OfSender(self.clone());
         let request = Bytes::from(wire::encode(&request).ok()?);
-        let asked = async { reach.line(directory, host).await?.ask(request).await };
+        let asked = async { reach.line(directory, host).await?.ask(request, None).await };
         let answer = rt::timeout(SILENCE, Box::pin(asked)).await.ok()?.ok()?;
         wire::decode(&answer).ok()
     }

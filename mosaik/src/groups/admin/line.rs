@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::{TryFutureExt as _, future::BoxFuture};
 use mosaik_base::{
     id::{GroupId, PeerId},
     wire,
@@ -108,24 +108,21 @@ impl Line {
         }
     }
 
-    /// Not cancel-safe.
-    pub(crate) async fn ask(&mut self, request: Bytes) -> Result<Bytes, AskError> {
+    /// Sends a request, and returns the answer, however long its transfer takes. Fails if no byte of the answer arrives
+    /// for the time `silence`, or else for [`TRANSFER`]. Not cancel-safe.
+    pub(crate) async fn ask(
+        &mut self,
+        request: Bytes,
+        silence: Option<Duration>,
+    ) -> Result<Bytes, AskError> {
+        let silence = silence.unwrap_or(TRANSFER);
         let answer = match self {
             Self::Local(responder) => {
                 let responder = responder.upgrade().ok_or(Unanswered::NoPart)?;
-                responder
-                    .answer(request)
-                    .await
-                    .map(Bytes::from)
-                    .map_err(LinkError::from)
+                let answer = responder.answer(request).err_into::<LinkError>();
+                within(silence, answer).await.map(Bytes::from)
             }
-            Self::Remote(frames) => {
-                let asked = async {
-                    frames.send(request).await?;
-                    frames.next().await
-                };
-                Box::pin(within(TRANSFER, asked)).await
-            }
+            Self::Remote(frames) => Box::pin(frames.ask(request, silence)).await,
         };
         Ok(answer.map_err(Unanswered::link)?)
     }
@@ -206,6 +203,16 @@ impl Frames {
             rx,
             peer: conn,
         }
+    }
+
+    async fn ask(&mut self, request: Bytes, silence: Duration) -> Result<Bytes, LinkError> {
+        within(silence, self.send(request)).await?;
+        tokio::select! {
+            biased;
+            arrived = self.rx.wait_for_frame(silence, || ()) => arrived?,
+            error = self.tx.upkeep() => return Err(error),
+        }
+        self.next().await
     }
 
     async fn send(&mut self, payload: Bytes) -> Result<(), LinkError> {

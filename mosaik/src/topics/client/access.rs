@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 
 use crate::{
     groups::{
-        GroupClient, GroupError, Refusal, decode_all,
+        GroupClient, GroupError, Refusal, Unanswered, decode_all,
         layer::{AskError, Caller, Line},
         number,
     },
@@ -29,6 +29,8 @@ use crate::{
 
 /// The delay between two attempts.
 pub(crate) const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
+/// The bytes a second that are assumed for a request, because its sender cannot see it arrive.
+const MIN_RATE: u64 = 4096;
 
 #[derive(Clone)]
 pub(crate) struct Access {
@@ -95,16 +97,16 @@ impl Access {
         Ok(Host(self.reach.line(self.caller.shared.id(), peer).await?))
     }
 
-    /// Sends one request to a member, within the caller's timeout.
+    /// Sends one request to a member. Fails if that member is silent for the caller's timeout.
     pub(crate) async fn ask<T: DeserializeOwned>(
         &self,
         peer: PeerId,
         request: &Request,
     ) -> Result<T, Failure> {
-        let asked = async { self.dial(peer).await?.ask(request).await };
         let limit = self.caller.timeout;
-        let answer = rt::timeout(limit, Box::pin(asked)).await;
-        answer.map_err(|_| Failure::Unavailable(format!("no answer came within {limit:?}")))?
+        let dialed = rt::timeout(limit, Box::pin(self.dial(peer))).await;
+        let mut host = dialed.map_err(|_| unanswered(limit))??;
+        Box::pin(host.ask_unless_silent(request, Some(limit))).await
     }
 }
 
@@ -121,12 +123,29 @@ impl Host {
         &mut self,
         request: &Request,
     ) -> Result<T, Failure> {
-        let answer = self
-            .0
-            .ask(wire::encode(request).map_err(Failure::unavailable)?.into())
-            .await?;
-        wire::decode(&answer).map_err(Failure::unavailable)?
+        self.ask_unless_silent(request, None).await
     }
+
+    async fn ask_unless_silent<T: DeserializeOwned>(
+        &mut self,
+        request: &Request,
+        silence: Option<Duration>,
+    ) -> Result<T, Failure> {
+        let request = wire::encode(request).map_err(Failure::unavailable)?;
+        let upload = Duration::from_secs(request.len() as u64 / MIN_RATE);
+        let silence = silence.map(|silence| silence.saturating_add(upload));
+        match self.0.ask(request.into(), silence).await {
+            Ok(answer) => wire::decode(&answer).map_err(Failure::unavailable)?,
+            Err(AskError::Unanswered(Unanswered::TimedOut)) if let Some(silence) = silence => {
+                Err(unanswered(silence))
+            }
+            Err(why) => Err(why.into()),
+        }
+    }
+}
+
+fn unanswered(limit: Duration) -> Failure {
+    Failure::Unavailable(format!("no answer came within {limit:?}"))
 }
 
 impl From<AskError> for Failure {

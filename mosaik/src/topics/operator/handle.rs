@@ -50,7 +50,7 @@ impl Operator {
         self
     }
 
-    /// How long to wait for each answer. Default: 10 s.
+    /// How long to wait for each answer. A large answer may take longer, as long as its bytes keep arriving. Default: 10 s.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.settings.timeout = timeout;

@@ -128,9 +128,16 @@ impl RawProducer {
         // The writer waits for as long as a command is in flight. It reports a busy topic after one timeout.
         let writer = &self.direct;
         let limit = writer.caller.timeout.saturating_mul(2);
-        let appended = rt::timeout(limit, Box::pin(writer.append(batch))).await;
-        let late = |_| AppendError::InDoubt(format!("no answer came within {limit:?}"));
-        let stored = appended.map_err(late)??;
+        let mut appended = Box::pin(writer.append(batch));
+        let stored = loop {
+            if let Ok(stored) = rt::timeout(limit, &mut appended).await {
+                break stored?;
+            }
+            // While the topic is online, the batch is only waiting for a slow link.
+            if let Some(why) = writer.outage() {
+                return Err(AppendError::InDoubt(why));
+            }
+        };
         let key_use = if !stored.reused.is_empty() {
             KeyUse::Reused
         } else if indices

@@ -7,12 +7,14 @@ use std::{
 
 use futures::stream;
 use mosaik::{
+    dynamic::{Client, Input},
     sim::{Conditions, World},
     topics::TopicMember,
 };
+use serde_json::json;
 
 use super::{
-    queues::SHARE,
+    queues::{SHARE, dead},
     store::{Item, TOPIC, member, with_store},
 };
 use crate::outbox::site::Program;
@@ -126,5 +128,43 @@ fn large_jobs_at_1_mbit_run_once() {
         assert_eq!(queue.dead_letters, 0);
         let expected = (1..=3).flat_map(|number| [("start", number), ("end", number)]);
         assert_eq!(*steps.lock().unwrap(), Vec::from_iter(expected));
+    });
+}
+
+/// The answer needs 16 s on the link, and an operator's timeout is 10 s.
+#[test]
+#[ignore = "long"]
+fn large_dead_letter_at_1_mbit_is_listed() {
+    with_store(1, ROOMY, async |topic| {
+        let sent = topic.producer.send(large(1, 2_000_000)).await.unwrap();
+        let worker = topic.reader().share(SHARE).tries(1);
+        let running = worker.run(1, |_, _| async {
+            Err::<(), _>(anyhow::anyhow!("too large"))
+        });
+        let desk = topic.world.host("desk");
+        desk.spawn(async move { running.await.unwrap() });
+        while dead(&topic.desk).await.is_empty() {
+            topic.pass(1).await;
+        }
+
+        limit_links(&topic.world, 125_000);
+        assert_eq!(dead(&topic.desk).await, [sent.offset()]);
+    });
+}
+
+/// The batch needs 24 s on the link for its check, and again for its command. The client's timeout is 10 s.
+#[test]
+#[ignore = "long"]
+fn large_atomic_batch_at_1_mbit_is_stored() {
+    with_store(1, ROOMY, async |topic| {
+        topic.send(1..=1).await;
+        let client = Client::new(&topic.desk).readable(true);
+        let publisher = client.durable_publisher(TOPIC).await.unwrap();
+        let message = json!({"key": 1, "number": 1, "filler": "x".repeat(1_000_000)});
+        let batch = Vec::from_iter((0..3).map(|_| Input::from(message.clone())));
+
+        limit_links(&topic.world, 125_000);
+        let positions = publisher.send_batch(None, &batch).await.unwrap();
+        assert_eq!(positions.len(), 3);
     });
 }
