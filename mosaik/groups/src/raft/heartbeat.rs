@@ -74,7 +74,8 @@ pub(crate) struct Heartbeat {
     has_leader_contact: watch::Sender<bool>,
     /// When each other member last answered.
     pub(super) last_contact: LastContact,
-    /// When each other member last reported that a slow transfer from this leader advances.
+    /// When each other member last reported that a slow transfer from this leader advances, or last waited for its turn
+    /// to get a snapshot.
     pub(super) last_transfer: LastContact,
     /// When each other member last sent a command or a query to this leader.
     pub(super) last_call: LastContact,

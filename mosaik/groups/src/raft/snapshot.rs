@@ -68,8 +68,15 @@ async fn transfer(
         shared.store.report_damage();
         return Err(CallError::Damaged);
     }
-    // The semaphore is never closed.
-    let _permit = shared.slots.snapshots.acquire().await.ok();
+    let mut slot = pin!(shared.slots.snapshots.acquire());
+    let _permit = loop {
+        match rt::timeout(RECEIVING, &mut slot).await {
+            // The semaphore is never closed.
+            Ok(permit) => break permit.ok(),
+            // The member waits for this leader and not for its own disk, so it only lags.
+            Err(_) => shared.heartbeat.last_transfer.note(to, rt::now()),
+        }
+    };
     let halves = open(shared, to, Purpose::Snapshot).await?;
     let mut link = Link::<Offer, OfferAnswer>::new(halves, OFFER_FRAME);
     let header = snapshot.header();

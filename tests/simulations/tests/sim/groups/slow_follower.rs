@@ -22,6 +22,21 @@ impl Screen {
     }
 }
 
+/// Keeps its majority while three voters are away.
+#[mosaik::group(name = "video wall", founders = 7, voters = 7)]
+#[derive(Default)]
+struct Wall {
+    frame: Bytes,
+}
+
+#[mosaik::group]
+impl Wall {
+    #[command]
+    fn draw(&mut self, frame: Bytes) {
+        self.frame = frame;
+    }
+}
+
 /// Writes 500 MiB at 5 MiB a second. Checks the peak of the leader's log, and whether its health names the follower.
 fn check(bandwidth: u64, max_log: u64, is_named: bool) {
     Simulation::lasting(900).run_each(0..1, async |world| {
@@ -144,4 +159,51 @@ fn voter_on_slow_link_catches_up_without_blame() {
 fn observer_on_slow_link_catches_up_without_blame() {
     check_catch_up(false, Backlog::Entries);
     check_catch_up(false, Backlog::Snapshot);
+}
+
+/// A leader sends two snapshots at a time, so the third member that returns waits 6 s for its turn.
+#[test]
+#[ignore = "heavy"]
+fn voter_that_waits_for_its_snapshot_is_not_blamed() {
+    Simulation::DEFAULT.run(async |world| {
+        let mut fleet = Fleet::new(world, 7, |host, hosts| {
+            host.builder("slow", hosts).data_dir("/data")
+        });
+        fleet.start_all().await;
+        let members: Vec<_> = fleet.nodes.iter().map(Wall::join).collect();
+        within(members[0].when().online().voters(7)).await;
+        let leader = members.iter().position(|member| member.is_leader());
+        let leader = leader.unwrap();
+        let late = [1, 2, 3].map(|step| (leader + step) % 7);
+        for index in late {
+            fleet.hosts[index].crash().await;
+        }
+        let frame = Bytes::from(vec![7; 750_000]);
+        members[leader].draw(frame).await.unwrap();
+        let compacted = fleet.nodes[leader].groups().compact("video wall", None);
+        compacted.await.unwrap();
+        world.set_conditions(Conditions {
+            bandwidth: Some(125_000),
+            ..Conditions::lan()
+        });
+        let mut returned = Vec::new();
+        for index in late {
+            fleet.hosts[index].restart().await;
+            let node = fleet.start(index).await;
+            let member = Wall::join(&node);
+            returned.push((node, member));
+        }
+
+        let written = members[leader].version();
+        let have_caught_up = || {
+            for (node, _) in &returned {
+                let health = node.health();
+                assert!(!health.to_string().contains("stuck"), "{health}");
+            }
+            returned
+                .iter()
+                .all(|(_, member)| member.version() >= written)
+        };
+        Wait::secs(40).until(have_caught_up).await;
+    });
 }
