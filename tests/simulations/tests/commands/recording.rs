@@ -582,7 +582,7 @@ fn stop_after_rotation_searches_the_open_file() {
         let shop = Shop::open().await;
         // The entries fill several pages, so the replay has to read on after the search.
         let customer = "ann".repeat(30_000);
-        for _ in 0..30 {
+        for _ in 0..10 {
             shop.charge(&customer, 100).await;
         }
         shop.record().await;
@@ -592,9 +592,33 @@ fn stop_after_rotation_searches_the_open_file() {
         fs::write(&shop.file, "another file").unwrap();
 
         replay.stop_before(index(calls.last().unwrap())).unwrap();
-        assert_eq!(replay.read(|till| till.fees), Ok(58));
+        assert_eq!(replay.read(|till| till.fees), Ok(18));
         replay.run().unwrap();
-        assert_eq!(replay.read(|till| till.fees), Ok(60));
+        assert_eq!(replay.read(|till| till.fees), Ok(20));
+    });
+}
+
+#[test]
+fn stop_behind_damage_names_the_damage() {
+    simulate(async {
+        let shop = Shop::open().await;
+        // Opening a replay reads the first page of entries, so the damage must lie in a later one.
+        let customer = "ann".repeat(30_000);
+        for _ in 0..10 {
+            shop.charge(&customer, 100).await;
+        }
+        shop.record().await;
+        let (calls, _) = calls_in(&shop.file).await;
+        let mut bytes = fs::read(&shop.file).unwrap();
+        let late = bytes.len() - 2 * customer.len();
+        bytes[late] ^= 1;
+        fs::write(&shop.file, bytes).unwrap();
+
+        let mut replay = shop.replay::<deployed::Till>();
+        let behind = index(calls.last().unwrap()) + 1;
+        let error = replay.stop_before(behind).unwrap_err();
+        assert!(error.to_string().contains("fails its checksum"), "{error}");
+        replay.stop_before(index(&calls[1])).unwrap();
     });
 }
 

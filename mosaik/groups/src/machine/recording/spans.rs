@@ -22,7 +22,11 @@ use crate::proto::founding::charter::CharterId;
 
 /// The part of each charter's log that a recording covers, in the order of the file.
 #[derive(Debug, Default)]
-pub struct Spans(Vec<Span>);
+pub struct Spans {
+    all: Vec<Span>,
+    /// The damage at which the search has ended.
+    damage: Option<String>,
+}
 
 #[derive(Debug)]
 struct Span {
@@ -61,17 +65,21 @@ impl Spans {
                     current = spans.begin(beginning.start.charter, beginning.next());
                 }
                 // The assembler lets no entry precede the first snapshot.
-                Ok(Some(Part::Entries(entries))) => spans.0[current].extend(&entries),
+                Ok(Some(Part::Entries(entries))) => spans.all[current].extend(&entries),
                 Ok(Some(Part::Types(_) | Part::Digests(_))) => {}
-                // The search ends at a damaged record, so the earlier entries stay usable. A replay that reaches it reports the damage.
-                Ok(None) | Err(ReplayError::Damaged(_)) => return Ok(spans),
+                Ok(None) => return Ok(spans),
+                // Nobody can read past damage, but the entries before it stay usable.
+                Err(ReplayError::Damaged(why)) => {
+                    spans.damage = Some(why);
+                    return Ok(spans);
+                }
                 Err(error) => return Err(error),
             }
         }
     }
 
     pub fn has_several_charters(&self) -> bool {
-        self.0.len() > 1
+        self.all.len() > 1
     }
 
     /// The charter that has any of these indexes, among those whose hexadecimal id begins with `prefix`.
@@ -104,7 +112,7 @@ impl Spans {
     }
 
     fn only(&self, fits: &dyn Fn(&Span) -> bool) -> Result<Option<CharterId>, ReplayError> {
-        let mut fitting = self.0.iter().filter(|span| fits(span));
+        let mut fitting = self.all.iter().filter(|span| fits(span));
         match (fitting.next(), fitting.next()) {
             (Some(_), Some(_)) => Err(ReplayError::Ambiguous(self.to_string())),
             (only, _) => Ok(only.map(|span| span.charter)),
@@ -114,19 +122,19 @@ impl Spans {
     /// Notes a snapshot that precedes the entry `next`, and returns the position of its charter.
     fn begin(&mut self, charter: CharterId, next: u64) -> usize {
         // Within one charter, an index means the same entry on both sides of a gap.
-        if let Some(known) = self.0.iter().position(|span| span.charter == charter) {
-            let span = &mut self.0[known];
+        if let Some(known) = self.all.iter().position(|span| span.charter == charter) {
+            let span = &mut self.all[known];
             span.first = span.first.min(next);
             span.end = span.end.max(next);
             return known;
         }
-        self.0.push(Span {
+        self.all.push(Span {
             charter,
             first: next,
             end: next,
             times: None,
         });
-        self.0.len() - 1
+        self.all.len() - 1
     }
 }
 
@@ -144,7 +152,7 @@ impl Span {
 
 impl fmt::Display for Spans {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (position, span) in self.0.iter().enumerate() {
+        for (position, span) in self.all.iter().enumerate() {
             let lead_in = if position == 0 { "it has" } else { ", then" };
             let Span {
                 charter,
@@ -157,7 +165,10 @@ impl fmt::Display for Spans {
                 "{lead_in} charter {charter} from entry {first} to before entry {end}"
             )?;
         }
-        Ok(())
+        match &self.damage {
+            Some(why) => write!(f, "; the rest is damaged: {why}"),
+            None => Ok(()),
+        }
     }
 }
 
