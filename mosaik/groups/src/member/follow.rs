@@ -541,12 +541,7 @@ async fn follow(
 
 /// Awaits `work`. If that takes long, the observer is offline until it asks for the next frame.
 async fn watched<T>(work: impl Future<Output = T>, reported: &watch::Sender<FollowStatus>) -> T {
-    let mut work = Box::pin(work);
-    if let Ok(done) = rt::timeout(STALLED, &mut work).await {
-        return done;
-    }
-    set_trouble(reported, Some(Fault::Stalled));
-    work.await
+    watched_transfer(work, &AtomicBool::new(false), reported).await
 }
 
 /// Like [`watched`], for work that sets `has_moved` whenever bytes arrive. While they do, the observer only lags.
@@ -664,10 +659,9 @@ impl Follower<'_> {
         }
         let numbers = 0..header.chunks;
         let mut receiving = replica.store().receive(header).await?;
-        let on_progress = || has_moved.store(true, Relaxed);
         // An observer has other sources, so it gives up on a silent one sooner than a follower does.
         let received =
-            chunks::receive(&mut receiving, numbers, &mut link.rx, SILENCE, on_progress).await;
+            chunks::receive(&mut receiving, numbers, &mut link.rx, SILENCE, has_moved).await;
         received.map_err(|error| match error {
             ReceiveError::Link(error) => FollowError::Link(error),
             ReceiveError::Store(error) => FollowError::Io(error),

@@ -1,6 +1,6 @@
 //! Copies a snapshot to a member whose log is sound, but that is behind, or whose own state is wrong or damaged.
 
-use std::{io, time::Duration};
+use std::{io, sync::atomic::AtomicBool, time::Duration};
 
 use futures::TryFutureExt as _;
 use mosaik_base::{rt, wire::MAX_FRAME};
@@ -96,8 +96,15 @@ pub(super) async fn fetch(
     let header = header.map_err(broken)?.ok_or(io::ErrorKind::NotFound)?;
     let numbers = 0..header.chunks;
     let mut receiving = store.receive(header).await?;
-    let received =
-        chunks::receive(&mut receiving, numbers, &mut link.rx, STALL_TIMEOUT, || ()).await;
+    let has_moved = AtomicBool::new(false);
+    let received = chunks::receive(
+        &mut receiving,
+        numbers,
+        &mut link.rx,
+        STALL_TIMEOUT,
+        &has_moved,
+    )
+    .await;
     received.map_err(|error| match error {
         ReceiveError::Link(error) => broken(error),
         ReceiveError::Store(error) => error,

@@ -5,7 +5,11 @@
 //! transfer broke. The stream provides flow control. The receiver reports its progress, and either
 //! side gives up after [`STALL_TIMEOUT`] without any.
 
-use std::{pin::pin, time::Duration};
+use std::{
+    pin::pin,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::Duration,
+};
 
 use mosaik_base::{id::MemberId, rt};
 use mosaik_net::transport::{Link, LinkError, LinkReceiver, LinkSender};
@@ -15,7 +19,6 @@ use openraft::{
     raft::SnapshotResponse,
     type_config::alias::{SnapshotMetaOf, SnapshotOf},
 };
-use tokio::sync::Notify;
 
 use super::{
     network::{CallError, NetworkContext, Purpose, open},
@@ -196,21 +199,16 @@ async fn receive(
     let mut receiving = server.store.receive(header).await?;
     let first = receiving.next();
     tx.send(&OfferAnswer::From(first)).await?;
-    let progress = Notify::new();
+    let has_moved = AtomicBool::new(false);
     let received = {
-        let on_progress = || progress.notify_one();
-        let received =
-            chunks::receive(&mut receiving, first..count, rx, STALL_TIMEOUT, on_progress);
+        let received = chunks::receive(&mut receiving, first..count, rx, STALL_TIMEOUT, &has_moved);
         let mut received = pin!(received);
         loop {
-            let is_due = async {
-                rt::sleep(RECEIVING).await;
-                progress.notified().await;
-            };
-            tokio::select! {
-                biased;
-                received = &mut received => break received,
-                () = is_due => tx.send(&OfferAnswer::Receiving).await?,
+            if let Ok(received) = rt::timeout(RECEIVING, &mut received).await {
+                break received;
+            }
+            if has_moved.swap(false, Relaxed) {
+                tx.send(&OfferAnswer::Receiving).await?;
             }
         }
     };

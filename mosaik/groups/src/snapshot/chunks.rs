@@ -4,7 +4,12 @@
 //! one frame without an encoding, so it is sent without a copy. A transfer may take any time, but the receiver gives up
 //! once no byte arrives for a while.
 
-use std::{io, ops::Range, time::Duration};
+use std::{
+    io,
+    ops::Range,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::Duration,
+};
 
 use mosaik_net::transport::{CloseCode, LinkError, LinkReceiver, LinkSender, within};
 
@@ -56,17 +61,18 @@ pub(crate) async fn send<T>(
     Ok(())
 }
 
-/// Receives the chunks with the given numbers, unless no byte arrives for `stall_timeout`. Calls `on_progress` whenever
+/// Receives the chunks with the given numbers, unless no byte arrives for `stall_timeout`. Sets `has_moved` whenever
 /// bytes arrive.
 pub(crate) async fn receive<T>(
     receiving: &mut Receiving,
     numbers: Range<u64>,
     rx: &mut LinkReceiver<T>,
     stall_timeout: Duration,
-    mut on_progress: impl FnMut(),
+    has_moved: &AtomicBool,
 ) -> Result<(), ReceiveError> {
     for number in numbers {
-        let arrived = rx.wait_for_frame(stall_timeout, &mut on_progress).await;
+        let on_progress = || has_moved.store(true, Relaxed);
+        let arrived = rx.wait_for_frame(stall_timeout, on_progress).await;
         arrived.map_err(ReceiveError::Link)?;
         let frame = rx.recv_frame().await;
         let chunk = frame.and_then(|frame| frame.ok_or(LinkError::Truncated));
