@@ -10,6 +10,7 @@ use mosaik::{
     Ctx,
     collections::Map,
     groups::Application,
+    sim::Conditions,
     testing::{Compared, Replay, ReplayError},
 };
 use mosaik_tests::{Wait, secret_file, within};
@@ -359,6 +360,32 @@ fn follower_waits_for_a_group_that_is_not_founded() {
         recorder.err.expect("trying again").await;
         let _till = deployed::Till::join(&node);
         recorder.err.expect("begins at entry").await;
+    });
+}
+
+/// Each entry needs a minute on the link, and the member waits as long for room for the second entry.
+#[test]
+#[ignore = "long"]
+fn log_of_large_entries_crosses_link_of_256_kbit() {
+    simulate(async {
+        let shop = Shop::open().await;
+        let customer = "x".repeat(2_000_000);
+        for cents in 0..2 {
+            shop.charge(&customer, cents).await;
+        }
+        simulation().set_conditions(Conditions {
+            bandwidth: Some(32_000),
+            ..Conditions::lan()
+        });
+        let mut log = shop.site.command(&["group", "log", "till"]);
+        let deadline = simulation().elapsed() + Duration::from_secs(140);
+        let mut lines = Vec::new();
+        while lines.len() < 2 {
+            assert!(simulation().elapsed() < deadline, "{:#?}", log.err.so_far());
+            simulation().sleep(Duration::from_secs(1)).await;
+            lines.extend(log.out.so_far());
+        }
+        succeed(log).await;
     });
 }
 
