@@ -58,7 +58,8 @@ pub(super) fn try_spawn(runtime: &Handle, work: impl FnOnce() + Send + 'static) 
 /// Runs `work` on this thread, while another thread takes over its other tasks. Without another thread, those
 /// tasks wait. Call this only in a task of [`Tasks`](super::Tasks).
 pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
-    if Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread {
+    let flavor = Handle::try_current().map(|runtime| runtime.runtime_flavor());
+    if !matches!(flavor, Ok(RuntimeFlavor::MultiThread)) {
         return work();
     }
     let mut waiting = Some(work);

@@ -161,7 +161,7 @@ impl Recorder {
             return;
         }
         // A clone may be slow, so it runs without the lock.
-        let state = self.freeze(machine);
+        let state = self.blocking(|| self.freeze(machine));
         let capture = Capture { point, state };
         for sender in waiting {
             // The operator may have given up.

@@ -534,9 +534,10 @@ impl RaftStateMachine<Types> for RaftMachine {
             // The snapshot's copy takes the place of the checkpoint in memory.
             self.applier.forget();
         }
+        let recorder = self.applier.recorder();
         Builder {
-            held: Some(self.applier.recorder().hold_copy()),
-            frozen: Mutex::new(self.applier.freeze()),
+            held: Some(recorder.hold_copy()),
+            frozen: Mutex::new(recorder.blocking(|| self.applier.freeze())),
             store: self.store.clone(),
             log: self.log.clone(),
             applied: self.applied.clone(),
@@ -570,7 +571,8 @@ impl SnapshotSource for RaftMachine {
     }
 
     fn draft(&self) -> Result<Draft, ErrorText> {
-        Draft::of(&self.applier)
+        let recorder = self.applier.recorder();
+        recorder.blocking(|| Draft::of(&self.applier))
     }
 
     fn catch_up(&mut self, copy: Snapshot) -> BoxFuture<'_, io::Result<()>> {

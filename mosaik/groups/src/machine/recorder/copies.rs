@@ -166,6 +166,18 @@ impl Recorder {
         copy
     }
 
+    /// Runs a copy or a digest of the state on the replica's task. If the state is costly, the other tasks of this thread
+    /// move to another thread first.
+    ///
+    /// tokio lets no idle worker steal the task that this thread has woken last, and may leave the sockets unpolled. The
+    /// followers would then learn late of a commit, or miss their heartbeats and start an election.
+    pub(crate) fn blocking<T>(&self, work: impl FnOnce() -> T) -> T {
+        match self.copy_budget().is_costly() {
+            true => rt::block_in_place(work),
+            false => work(),
+        }
+    }
+
     /// Waits until no comparison and no export holds a costly copy, so that a snapshot's copy is the only one. Also
     /// waits while snapshots are [postponed](Self::postpone_snapshots).
     pub(crate) async fn until_room_for_copy(&self) {
@@ -301,6 +313,22 @@ mod tests {
             let case = (clone_times, digest_time);
             assert_eq!(inner.prefers_no_copy(), is_skipped, "{case:?}");
         }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn costly_copy_lets_other_tasks_of_its_thread_run() {
+        let recorder = Recorder::default();
+        lock(&recorder.inner).copies.spend(COSTLY_COPY);
+        let tasks = rt::Tasks::new(tracing::Span::none());
+        let others = tasks.clone();
+        let (report, reported) = tokio::sync::oneshot::channel();
+        tasks.spawn(async move {
+            let (beat, heard) = std::sync::mpsc::channel();
+            others.spawn(async move { beat.send(()).unwrap() });
+            let heard = recorder.blocking(|| heard.recv_timeout(Duration::from_secs(30)));
+            report.send(heard).unwrap();
+        });
+        assert_eq!(reported.await.unwrap(), Ok(()));
     }
 
     #[tokio::test(start_paused = true)]
