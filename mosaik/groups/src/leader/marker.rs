@@ -79,6 +79,9 @@ impl Marker {
             // Even an urgent mark keeps the digests within their share of a core.
             let rested = marked_at + DELAY.max(recorder.cost() * REST);
             rt::sleep_until(rested).await;
+            // The marks of a hand-over count too. Otherwise a command that has waited for the last of them and for the
+            // successor's draft could wait for a further digest.
+            recorder.until_rested().await;
             if let Err(error) = self.mark(is_urgent).await {
                 debug!(?error, "no mark was set");
             }

@@ -2,9 +2,9 @@
 
 use std::{collections::VecDeque, sync::LazyLock};
 
-use mosaik_base::rt::{self, lock};
+use mosaik_base::rt::{self, Instant, lock};
 
-use super::{Capture, Recorder};
+use super::{Capture, REST, Recorder};
 use crate::proto::seal::{Point, SealedBy, Typed};
 
 /// Maximum number of marks that wait for their comparison. A later mark shows a difference as well.
@@ -16,6 +16,8 @@ pub(super) struct Marks {
     open: VecDeque<OpenMark>,
     /// The last mark that this replica has matched, with the digest of its state.
     matched: Option<Point>,
+    /// When the last comparison has ended, whichever leader had set its mark.
+    compared_at: Option<Instant>,
     /// Whether the replica has run commands of another build that no digest of the state has covered.
     is_wanted: bool,
 }
@@ -76,7 +78,21 @@ impl Recorder {
         self.change_marks(|marks| {
             marks.open.retain(|mark| mark.capture.point.index != index);
             marks.matched = matched.or(marks.matched);
+            marks.compared_at = Some(rt::now());
         });
+    }
+
+    /// Waits until a further mark keeps the digests within their share of a core.
+    pub(crate) async fn until_rested(&self) {
+        let rested_at = || {
+            let inner = lock(&self.inner);
+            Some(inner.marks.compared_at? + inner.cost * REST)
+        };
+        while let Some(at) = rested_at()
+            && at > rt::now()
+        {
+            rt::sleep_until(at).await;
+        }
     }
 
     pub fn matched_mark(&self) -> Option<Point> {
@@ -114,5 +130,30 @@ impl Recorder {
         change(&mut lock(&self.inner).marks);
         self.marks_changed.notify_waiters();
         self.wake();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn mark_during_rest_restarts_the_rest() {
+        let recorder = Recorder::default();
+        let cost = Duration::from_secs(1);
+        lock(&recorder.inner).cost = cost;
+        let began = rt::now();
+        recorder.until_rested().await;
+        assert_eq!(began.elapsed(), Duration::ZERO);
+
+        recorder.close_mark(1, None);
+        let hand_over = async {
+            rt::sleep(cost).await;
+            recorder.close_mark(2, None);
+        };
+        tokio::join!(recorder.until_rested(), hand_over);
+        assert_eq!(began.elapsed(), cost + cost * REST);
     }
 }
