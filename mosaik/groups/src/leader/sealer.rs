@@ -263,6 +263,7 @@ impl Sealer {
         let began = rt::now();
         let cloned = self.node.draft().await.map_err(|_| SubmitError::Stopped)?;
         self.clone_time = began.elapsed();
+        debug!(took = ?self.clone_time, "the leader has cloned its state for a draft");
         self.recorder()
             .set_clone_failure(cloned.as_ref().err().cloned());
         match cloned {

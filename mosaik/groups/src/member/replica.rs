@@ -8,6 +8,7 @@ use mosaik_base::{
     id::MemberId,
     rt::{self, Tasks},
 };
+use tracing::debug;
 
 use super::{
     cached_results,
@@ -487,7 +488,7 @@ impl Replica {
             let limit = LAST_MATCH + recorder.cost() * 4;
             let marked = rt::timeout(limit, raft.marker.mark(true)).await;
             if !matches!(marked, Ok(Ok(_))) {
-                tracing::debug!(?marked, "no mark was set before the pause");
+                debug!(?marked, "no mark was set before the pause");
             }
         }
         let shown = self.progress().get().unwrap_or(0);
@@ -495,6 +496,7 @@ impl Replica {
             return Err(unmatched());
         }
         let limit = LAST_MATCH + began.elapsed() * 2 + recorder.cost() * 4;
+        debug!(%to, prepared = ?began.elapsed(), ?limit, "commands pause for a hand-over");
         let pause = self.gate.pause();
         let matched = async {
             let drafts = self.comparison.drafts();
@@ -506,7 +508,9 @@ impl Replica {
             let end = raft.node.log_end().await.ok()??;
             self.comparison.has_shown(to, end.index).await.then_some(())
         };
-        match rt::timeout(limit, matched).await {
+        let matched = rt::timeout(limit, matched).await;
+        debug!(?matched, "the wait for the successor has ended");
+        match matched {
             Ok(Some(())) => Ok(Some(pause)),
             Ok(None) | Err(_) => Err(unmatched()),
         }

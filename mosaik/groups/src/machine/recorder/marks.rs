@@ -75,6 +75,11 @@ impl Recorder {
 
     /// Ends the comparison of the mark at `index`. `matched` has the digests if the state was the leader's.
     pub(crate) fn close_mark(&self, index: u64, matched: Option<Point>) {
+        let inner = lock(&self.inner);
+        let cost = inner.cost;
+        let digest_time = inner.digest_time;
+        drop(inner);
+        tracing::debug!(index, ?cost, ?digest_time, "a mark is compared");
         self.change_marks(|marks| {
             marks.open.retain(|mark| mark.capture.point.index != index);
             marks.matched = matched.or(marks.matched);
