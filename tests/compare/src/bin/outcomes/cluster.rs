@@ -97,7 +97,9 @@ impl Cluster {
     }
 
     /// Returns a copy of this program with a build ID of its own, because members tell builds apart by that ID.
-    fn program(&self, build: u8) -> anyhow::Result<PathBuf> {
+    ///
+    /// The first call for a build blocks while it writes the copy.
+    pub(crate) fn program(&self, build: u8) -> anyhow::Result<PathBuf> {
         let path = self.dir().join(format!("build-{build}"));
         if !path.exists() {
             fs::copy(env::current_exe()?, &path)?;
@@ -108,6 +110,8 @@ impl Cluster {
             let id = note.context("this program has no GNU build ID")? + BUILD_ID_NOTE.len();
             bytes[id] = build;
             fs::write(&path, bytes)?;
+            // A member's next fsync could otherwise wait for this file.
+            fs::File::open(&path)?.sync_all()?;
         }
         Ok(path)
     }

@@ -50,6 +50,12 @@ async fn main() -> anyhow::Result<()> {
 
 async fn measure(megabytes: u64) -> anyhow::Result<()> {
     let mut cluster = Cluster::start(Release { build: 0, fee: 10 }).await?;
+    let same_commands = Release { build: 1, fee: 10 };
+    let other_fee = Release { build: 2, fee: 20 };
+    // A deployment runs on the client's task, so a sale in flight would wait while a program is written.
+    for release in [same_commands, other_fee] {
+        cluster.program(release.build)?;
+    }
     let network = member::node(cluster.dir()).build().await?;
     let load = Load {
         till: Till::connect(&network),
@@ -71,13 +77,11 @@ async fn measure(megabytes: u64) -> anyhow::Result<()> {
     })
     .await?;
 
-    let same_commands = Release { build: 1, fee: 10 };
     load.report(
         "in a deployment of the same commands",
         deploy(&mut cluster, same_commands, &load),
     )
     .await?;
-    let other_fee = Release { build: 2, fee: 20 };
     load.report(
         "in a deployment of a changed command",
         deploy(&mut cluster, other_fee, &load),
