@@ -74,6 +74,8 @@ pub(super) fn search(read: &dyn Fn(&str) -> Outcome, attempts_left: usize) -> Op
 /// Texts that together hold each variant of the enums that a value requires.
 #[derive(Default)]
 pub(super) struct Variants {
+    /// The first text that was found without a demand for any variant.
+    pub(super) simplest: Option<String>,
     pub(super) texts: Vec<String>,
     pub(super) variants: Vec<&'static str>,
 }
@@ -85,8 +87,9 @@ pub(super) fn search_variants(
     budget: &Cell<usize>,
 ) -> Variants {
     // Inside serde's buffer, a tag also takes the number of a variant. Only a string makes it name the variants.
+    // Likewise a struct also takes an array, which shows no names.
     let mut values = VALUES;
-    values.sort_by_key(|value| *value != r#""""#);
+    values.sort_by_key(|value| (*value != r#""""#, value.starts_with('[')));
     let mut found = Variants::default();
     let mut known: Vec<Names> = Vec::new();
     // Each search is restricted to one variant of each enum on the way to the newest one.
@@ -114,8 +117,9 @@ pub(super) fn search_variants(
             attempts_left: attempts.min(budget.get()),
         };
         let text = search.add_value(&Draft::default());
-        if !chosen.is_empty() {
-            found.texts.extend(text);
+        match chosen.is_empty() {
+            true => found.simplest = text,
+            false => found.texts.extend(text),
         }
         for names in met.into_inner() {
             if !known.contains(&names) && found.variants.len() + names.len() <= MAX_VARIANTS {

@@ -4,7 +4,7 @@ use std::{cell::RefCell, fmt};
 
 use serde::de::{self, Expected, Unexpected};
 
-use crate::error_text::ErrorText;
+use crate::{compact::VecMap, error_text::ErrorText};
 
 /// The error of a reader. Generic code moves and drops it often, so it is one pointer.
 #[derive(Debug, thiserror::Error)]
@@ -33,6 +33,8 @@ pub(crate) struct Rejections {
     pub(crate) all: Vec<String>,
     /// The types that were expected in place of a newtype, in serde's words.
     pub(crate) expected: Vec<String>,
+    /// The members that the errors ask for, by their index in `all`.
+    pub(crate) wanted: VecMap<usize, Wanted>,
 }
 
 thread_local! {
@@ -86,6 +88,9 @@ impl ReadError {
     fn wanting(wanted: Wanted, error: de::value::Error) -> Self {
         let mut error = Self::from(error);
         error.0.wanted = Some(wanted);
+        Rejections::note(|rejections| {
+            rejections.wanted.insert(rejections.all.len() - 1, wanted);
+        });
         error
     }
 

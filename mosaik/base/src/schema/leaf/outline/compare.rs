@@ -47,7 +47,9 @@ impl Misfit {
         let text = replaced(path, written, read, "rename");
         Self {
             name: format!("{path}.{read}"),
-            text: format!("{text}; with `tag` or `flatten`, serde hides an alias from mosaik"),
+            text: format!(
+                "{text}; with `tag`, `untagged` or `flatten`, serde hides an alias from mosaik"
+            ),
             is_certain: true,
             is_replacement: true,
         }

@@ -12,6 +12,7 @@
 
 mod compare;
 mod model;
+mod samples;
 mod shapes;
 #[cfg(test)]
 mod tests;

@@ -1,32 +1,42 @@
 //! Finds a renamed field in the parts of a type that cannot be traced.
 //!
-//! For an enum with `tag`, or a struct with `flatten`, serde first copies the JSON into a private buffer, so a trace
-//! never sees which fields the type asks for. But the type can read a sample with only its required fields, and write
-//! it again. The further fields in the written text are those that have a default.
+//! For an enum with `tag` or `untagged`, or a struct with `flatten`, serde first copies the JSON into a private buffer,
+//! so a trace never sees which fields the type asks for. But the type can read a sample with only its required fields,
+//! and write it again. The further fields in the written text are those that have a default. Each option, list and map
+//! that is still empty then gets a [sample of its own](super::samples).
 //!
-//! This shows less than a trace. It misses aliases, the content of a value that the sample leaves empty, and a
-//! field that `skip_serializing_if` leaves out of a struct with `flatten`.
+//! This shows less than a trace. It misses aliases, a value for which no sample is found, and a field that
+//! `skip_serializing_if` leaves out of a struct with `flatten`.
+
+use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
-use super::model::{Cursor, Outline};
+use super::{
+    model::{Cursor, Outline},
+    samples::{Place, Samples},
+};
 use crate::{
     compact::{VecMap, VecSet},
     schema::{
         leaf::{
             content::Rewrite,
-            tree::{Content, Node},
+            tree::{Content, Node, quoted},
             writer::showing_skipped,
         },
         model::{Table, Type},
     },
 };
 
+/// The key that is tried in an empty map.
+const MAP_KEY: &str = "0";
+
 /// The objects that a type has written for its untraced parts.
 ///
-/// Each is listed under its path, in which a tag tells the variants of an enum apart: `value.event[type=Fill]`.
+/// Each is listed under its path, in which a tag tells the variants of an enum apart: `value.event[type=Fill]`. The
+/// variants of an `untagged` enum share one path.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Shapes(VecMap<String, Shape>);
+pub(super) struct Shapes(VecMap<String, Vec<Shape>>);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Shape {
@@ -42,107 +52,41 @@ pub(super) struct Replacement<'a> {
     pub(super) read: &'a str,
 }
 
-/// One value of a sample, as the type has read it and as it has written it.
-struct Rewritten<'a> {
-    given: &'a Node<'a>,
-    written: &'a Node<'a>,
-    /// The value's place in the outline, or `None` if its type could not be traced.
-    traced: Option<Cursor<'a>>,
-}
-
 impl Shapes {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Lets a type write its `samples` again. A string among the names of `variants` is taken for a tag.
-    pub(super) fn of(
-        outline: &Outline,
-        samples: &[String],
-        variants: &VecSet<&str>,
-        rewrite: Rewrite,
-    ) -> Self {
-        let mut shapes = Self::default();
-        for given in samples.iter().filter_map(|sample| Node::parse(sample).ok()) {
-            if let Some(Ok(text)) = showing_skipped(|| rewrite(&mut *given.source()))
+    /// Lets a type write its `samples` again, and the further samples that these lead to.
+    pub(super) fn of(outline: &Outline, samples: Samples, rewrite: Rewrite) -> Self {
+        let mut learner = Learner {
+            shapes: Self::default(),
+            samples,
+            rewrite,
+            filled: VecSet::new(),
+        };
+        while let Some(sample) = learner.samples.texts.pop_front() {
+            if let Ok(given) = Node::parse(&sample)
+                && let Some(Ok(text)) = showing_skipped(|| rewrite(&mut *given.source()))
                 && let Ok(written) = Node::parse(&text.json)
             {
-                let value = Rewritten {
-                    given: &given,
+                learner.learn(&Rewritten {
+                    given: Some(&given),
                     written: &written,
                     traced: outline.cursor(Table::ROOT),
-                };
-                shapes.learn("value", &value, variants);
+                    path: "value".into(),
+                    place: Place::default(),
+                    siblings: &VecSet::new(),
+                });
             }
         }
-        shapes
+        learner.shapes
     }
 
-    /// Records the untraced objects in `value`.
-    ///
-    /// It enters only the values that the sample has. A default may be a map, whose keys are no fields.
-    fn learn(&mut self, path: &str, value: &Rewritten<'_>, variants: &VecSet<&str>) {
-        let entries = match (&value.given.content, &value.written.content) {
-            (Content::Object(_), Content::Object(entries)) => entries,
-            (Content::Array(given, _), Content::Array(written, _)) => {
-                for (index, (given, written)) in given.iter().zip(written).enumerate() {
-                    let traced = value.traced.and_then(|cursor| cursor.item(index));
-                    self.learn(
-                        &format!("{path}[{index}]"),
-                        &Rewritten {
-                            given,
-                            written,
-                            traced,
-                        },
-                        variants,
-                    );
-                }
-                return;
-            }
-            _ => return,
-        };
-
-        let mut path = path.to_owned();
-        if !value.traced.is_some_and(Cursor::lists_all_members) {
-            // A tag looks like a field that holds a plain enum, so each of these becomes a part of the path.
-            for (key, written) in entries {
-                if let Content::String(name) = &written.content
-                    && value.given_member(key).is_some()
-                    && variants.iter().any(|variant| variant == name)
-                {
-                    path += &format!("[{key}={name}]");
-                }
-            }
-            let is_map = value
-                .traced
-                .is_some_and(|cursor| matches!(cursor.ty(), Type::Map { .. }));
-            for (key, _) in entries {
-                let is_defaulted = value.given_member(key).is_none();
-                // A struct with `flatten` and without required fields looks like a map, whose sample has an invented key.
-                if is_map && !is_defaulted {
-                    continue;
-                }
-                let shape = self.0.entry(path.clone()).or_default();
-                shape.written.insert(key.to_string());
-                if is_defaulted {
-                    shape.defaulted.insert(key.to_string());
-                }
-            }
-        }
-        for (key, written) in entries {
-            if let Some(given) = value.given_member(key) {
-                let traced = value.traced.and_then(|cursor| cursor.member(key));
-                self.learn(
-                    &format!("{path}.{key}"),
-                    &Rewritten {
-                        given,
-                        written,
-                        traced,
-                    },
-                    variants,
-                );
-            }
-        }
+    /// Makes the shapes smaller, by those with the longest paths.
+    pub(super) fn forget_deepest(&mut self) {
+        let longest = self.0.keys().map(String::len).max().unwrap_or_default();
+        self.0.retain(|path, _| path.len() < longest * 3 / 4);
     }
 
     /// Lists the objects of this type in which `reader` seems to have renamed a field.
@@ -150,16 +94,9 @@ impl Shapes {
         &'a self,
         reader: &'a Self,
     ) -> impl Iterator<Item = Replacement<'a>> {
-        self.0.iter().filter_map(|(path, own)| {
-            let other = reader.0.get(path)?;
-            let written = own
-                .written
-                .iter()
-                .find(|name| !other.written.contains(*name))?;
-            let read = other
-                .defaulted
-                .iter()
-                .find(|name| !own.written.contains(*name))?;
+        self.0.iter().filter_map(|(path, shapes)| {
+            let readers = reader.0.get(path)?;
+            let (written, read) = shapes.iter().find_map(|shape| shape.replaced_in(readers))?;
             Some(Replacement {
                 path,
                 written,
@@ -169,14 +106,185 @@ impl Shapes {
     }
 }
 
-impl<'a> Rewritten<'a> {
-    fn given_member(&self, key: &str) -> Option<&'a Node<'a>> {
-        let Content::Object(entries) = &self.given.content else {
-            return None;
+impl Shape {
+    /// Compares this object with the most similar one among the `readers` that find their required fields in it.
+    fn replaced_in<'a>(&'a self, readers: &'a [Self]) -> Option<(&'a str, &'a str)> {
+        let is_written = |name: &&String| self.written.contains(*name);
+        let replaced = |reader: &'a Self| {
+            let mut names = self.written.iter();
+            let ignored = names.find(|name| !reader.written.contains(*name))?;
+            let defaulted = reader.defaulted.iter().find(|name| !is_written(name))?;
+            Some((ignored.as_str(), defaulted.as_str()))
         };
-        let (_, value) = entries.iter().find(|(name, _)| name == key)?;
-        Some(value)
+        let can_read = |reader: &&Self| {
+            let mut names = reader.written.iter();
+            names.all(|name| is_written(&name) || reader.defaulted.contains(name))
+        };
+        // The types of the fields may select another variant than the names do, so a tie counts for the reader.
+        let closest = readers.iter().filter(can_read).max_by_key(|reader| {
+            let shared = reader.written.iter().filter(is_written).count();
+            (shared, replaced(reader).is_none())
+        });
+        replaced(closest?)
     }
+}
+
+type Entries<'a> = [(Cow<'a, str>, Node<'a>)];
+
+/// One value of a sample, as the type has read it and as it has written it.
+struct Rewritten<'a> {
+    /// `None` for a field that the type has added.
+    given: Option<&'a Node<'a>>,
+    written: &'a Node<'a>,
+    /// The value's place in the outline, or `None` if its type could not be traced.
+    traced: Option<Cursor<'a>>,
+    path: String,
+    place: Place,
+    /// The fields of the nearest untraced object around the value, which tell `untagged` variants apart.
+    siblings: &'a VecSet<String>,
+}
+
+struct Learner {
+    shapes: Shapes,
+    samples: Samples,
+    rewrite: Rewrite,
+    /// The paths and siblings of the values for which further samples were sought.
+    filled: VecSet<(String, VecSet<String>)>,
+}
+
+impl Learner {
+    /// Records the untraced objects in `value`.
+    ///
+    /// It enters only the values that the sample has. A default may be a map, whose keys are no fields.
+    fn learn(&mut self, value: &Rewritten<'_>) {
+        let Rewritten { path, place, .. } = value;
+        let is_empty = value.given.is_none_or(|given| given.text == "null");
+        self.fill(value, path.clone(), place, is_empty);
+        let given = value.given.map(|given| &given.content);
+        match (given, &value.written.content) {
+            (Some(Content::Object(_)), Content::Object(written)) if written.is_empty() => {
+                self.fill(
+                    value,
+                    format!("{path}.{MAP_KEY}"),
+                    &place.member(MAP_KEY),
+                    true,
+                );
+            }
+            (Some(Content::Object(given)), Content::Object(written)) => {
+                self.learn_object(value, given, written);
+            }
+            (Some(Content::Array(..)), Content::Array(written, _)) if written.is_empty() => {
+                self.fill(value, format!("{path}[0]"), &place.inside("[", "]"), true);
+            }
+            (Some(Content::Array(given, _)), Content::Array(written, _)) => {
+                self.learn_array(value, given, written);
+            }
+            _ => {}
+        }
+    }
+
+    /// Seeks further samples for a place in an untraced value, once.
+    fn fill(&mut self, value: &Rewritten<'_>, path: String, place: &Place, is_empty: bool) {
+        if value.traced.is_none() && self.filled.insert((path, value.siblings.clone())) {
+            self.samples.fill(place, is_empty, self.rewrite);
+        }
+    }
+
+    fn learn_array(&mut self, value: &Rewritten<'_>, given: &[Node<'_>], written: &[Node<'_>]) {
+        for (index, (item, written)) in given.iter().zip(written).enumerate() {
+            let traced = value.traced.and_then(|cursor| cursor.item(index));
+            if is_traced_scalar(traced, written) {
+                continue;
+            }
+            let earlier = given[..index].iter().flat_map(|item| [item.text, ","]);
+            let later = given[index + 1..].iter().flat_map(|item| [",", item.text]);
+            let before = format!("[{}", String::from_iter(earlier));
+            let after = format!("{}]", String::from_iter(later));
+            self.learn(&Rewritten {
+                given: Some(item),
+                written,
+                traced,
+                path: format!("{}[{index}]", value.path),
+                place: value.place.inside(&before, &after),
+                siblings: value.siblings,
+            });
+        }
+    }
+
+    fn learn_object(&mut self, value: &Rewritten<'_>, given: &Entries<'_>, written: &Entries<'_>) {
+        let is_traced = value.traced.is_some_and(|cursor| match cursor.ty() {
+            // A struct with `flatten` and without required fields looks like a map. Only its empty sample tells them apart.
+            Type::Map { .. } => !given.is_empty(),
+            _ => cursor.lists_all_members(),
+        });
+        let mut path = value.path.clone();
+        let mut fields = VecSet::new();
+        if !is_traced {
+            path += &self.tags(given, written);
+            fields = self.record(&path, given, written);
+        }
+        for (key, written) in written {
+            let member = member(given, key);
+            // A traced map says nothing about the default of a flattened field.
+            let traced = member
+                .and(value.traced)
+                .and_then(|cursor| cursor.member(key));
+            if (is_traced && member.is_none()) || is_traced_scalar(traced, written) {
+                continue;
+            }
+            // The member goes last, so that no errors of other members follow its own.
+            let others = given.iter().filter(|(other, _)| other != key);
+            let others = others.map(|(other, json)| format!("{}:{},", quoted(other), json.text));
+            let before = format!("{{{}{}:", String::from_iter(others), quoted(key));
+            self.learn(&Rewritten {
+                given: member,
+                written,
+                traced,
+                path: format!("{path}.{key}"),
+                place: value.place.inside(&before, "}"),
+                siblings: &fields,
+            });
+        }
+    }
+
+    /// The tags of an object, as a part of its path. A field that holds a plain enum looks like a tag, and counts as one.
+    fn tags(&self, given: &Entries<'_>, written: &Entries<'_>) -> String {
+        let mut tags = String::new();
+        for (key, written) in written {
+            if let Content::String(name) = &written.content
+                && member(given, key).is_some()
+                && self.samples.variants.iter().any(|variant| variant == name)
+            {
+                tags += &format!("[{key}={name}]");
+            }
+        }
+        tags
+    }
+
+    /// Adds an object to the shapes, and returns the names of its fields.
+    fn record(&mut self, path: &str, given: &Entries<'_>, written: &Entries<'_>) -> VecSet<String> {
+        let written: VecSet<String> = written.iter().map(|(key, _)| key.to_string()).collect();
+        let mut defaulted = written.clone();
+        defaulted.retain(|key| member(given, key).is_none());
+        let shapes = self.shapes.0.entry(path.into()).or_default();
+        match shapes.iter_mut().find(|shape| shape.written == written) {
+            Some(shape) => shape.defaulted.extend(defaulted),
+            None => shapes.push(Shape {
+                written: written.clone(),
+                defaulted,
+            }),
+        }
+        written
+    }
+}
+
+fn is_traced_scalar(traced: Option<Cursor<'_>>, written: &Node<'_>) -> bool {
+    traced.is_some() && matches!(written.content, Content::Word | Content::String(_))
+}
+
+fn member<'a>(object: &'a Entries<'a>, key: &str) -> Option<&'a Node<'a>> {
+    let (_, value) = object.iter().find(|(name, _)| name == key)?;
+    Some(value)
 }
 
 #[cfg(feature = "test-support")]

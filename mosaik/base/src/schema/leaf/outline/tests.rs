@@ -66,6 +66,16 @@ types! {
     enum Prepended { Noted(Note), Fill(Memo) }
     #[serde(tag = "type")]
     enum OnlyFill { Fill(Memo) }
+    #[serde(untagged)]
+    enum Loose<F> { Number(u64), Other { other: bool }, Fill { id: u64, body: F }, Many(Vec<F>) }
+    #[serde(untagged)]
+    enum LooseFirst<F> { Fill(Flattened<F>), Sized { size: u64 } }
+    #[serde(untagged)]
+    enum LooseOrAny<F> { Qty(Qty), Fill(Flattened<F>), Any(Value) }
+    #[serde(untagged)]
+    enum ByType { Text { id: String, note: Option<String> }, Number { id: u64, memo: Option<String> } }
+    #[serde(tag = "type")]
+    enum Branches<F> { Leaf, Node { children: Vec<Branches<F>>, next: Option<Box<Branches<F>>>, body: Option<F> } }
     struct Limits<const KEY: u8> { #[serde(default = "limits::<KEY>")] limits: BTreeMap<u8, u8> }
     struct Typed { r#type: String }
     struct Hidden { #[serde(rename(serialize = "size"), default)] qty: u64, price: Value }
@@ -324,6 +334,25 @@ fn renamed_field_in_an_untraced_part_is_rejected() {
     check::<Flattened<Memo>, Flattened<Note>>("value", memo);
     check::<OnlyFlattened<Memo>, OnlyFlattened<Note>>("value", memo);
     check::<Flattened<Event<Memo>>, Flattened<Event<Note>>>("value[type=Fill]", memo);
+
+    type Body<T> = Event<Held<T>>;
+    type ById<T> = BTreeMap<String, Vec<T>>;
+    let body = |rest| format!("value[type=Fill].body{rest}");
+    check::<Body<Option<Memo>>, Body<Option<Note>>>(&body(""), memo);
+    check::<Body<Option<Fill>>, Body<Option<Defaulted>>>(&body(""), ["qty", "size"]);
+    check::<Body<Vec<Memo>>, Body<Vec<Note>>>(&body("[0]"), memo);
+    check::<Body<Option<ById<Memo>>>, Body<Option<ById<Note>>>>(&body(".0[0]"), memo);
+    check::<Body<Vec<Event<Memo>>>, Body<Vec<Event<Note>>>>(&body("[0][type=Fill]"), memo);
+    check::<Flattened<Held<Option<Memo>>>, Flattened<Held<Option<Note>>>>("value.body", memo);
+    check::<Branches<Memo>, Branches<Note>>("value[type=Node].body", memo);
+
+    check::<LooseFirst<Memo>, LooseFirst<Note>>("value", memo);
+    check::<LooseFirst<Fill>, LooseFirst<Defaulted>>("value", ["qty", "size"]);
+    check::<LooseOrAny<Memo>, LooseOrAny<Note>>("value", memo);
+    check::<Loose<Option<Memo>>, Loose<Option<Note>>>("value.body", memo);
+    check::<Held<Loose<Memo>>, Held<Loose<Note>>>("value.body.body", memo);
+    check::<Body<LooseFirst<Memo>>, Body<LooseFirst<Note>>>(&body(""), memo);
+    check::<Body<Option<Loose<Memo>>>, Body<Option<Loose<Note>>>>(&body(".body"), memo);
 }
 
 #[test]
@@ -337,6 +366,11 @@ fn added_or_removed_field_in_an_untraced_part_connects() {
     connects::<Sided<OnlyFill>, Sided<Prepended>>(json!({ "side": "Buy", "type": "Fill" }), &[]);
     connects::<Limits<7>, Limits<8>>(json!({}), &[]);
     connects::<Value, Event<Note>>(fill(), &[]);
+    connects::<LooseFirst<Memo>, LooseFirst<MemoAndNote>>(fill(), &[]);
+    connects::<LooseOrAny<MemoAndNote>, LooseOrAny<Note>>(fill(), &[]);
+    connects::<ByType, ByType>(fill(), &[]);
+    let node = json!({ "type": "Node", "children": [], "body": { "memo": "a" } });
+    connects::<Branches<Memo>, Branches<MemoAndNote>>(node, &[]);
     connects::<BTreeMap<u8, Value>, BTreeMap<String, Value>>(json!({ "1": 2 }), &[]);
 }
 

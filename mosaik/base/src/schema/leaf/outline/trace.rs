@@ -16,6 +16,7 @@ use std::{
 
 use super::{
     model::{Cursor, Members, Outline, Owner},
+    samples::{MAX_GUESSES, Place, Samples},
     shapes::Shapes,
 };
 use crate::{
@@ -30,7 +31,7 @@ use crate::{
             tree::{Content, Node, PARSED, quoted},
         },
         model::{Body, Field, OR, Ref, Table, Type, Variant, is_named},
-        reader::{Container, Names, Source, Wanted},
+        reader::{Container, Names, Rejections, Source, Wanted},
         trace::json_samples,
     },
 };
@@ -43,8 +44,6 @@ const UNKNOWN: &str = "\0";
 const MAX_DEPTH: usize = 32;
 /// Once the table has this many types, further values count as opaque.
 const MAX_TYPES: usize = 4096;
-/// The most texts that the search for one sample tries.
-const MAX_GUESSES: usize = 1024;
 /// The most texts that one trace tries for the variants in all its opaque parts. Later variants then get no sample.
 const MAX_VARIANT_GUESSES: usize = 16 * 1024;
 /// The longest sample, in bytes. Samples could otherwise double at each level of nesting.
@@ -62,10 +61,10 @@ impl Outline {
                     outline.learn_names(&Node::parse(&written.json).ok()?);
                 }
             }
-            outline.shapes = Shapes::of(&outline, &samples.texts, &samples.variants, rewrite);
-            // The traced parts are still worth sending.
-            if outline.encode().len() > MAX_SCHEMA {
-                outline.shapes = Shapes::default();
+            outline.shapes = Shapes::of(&outline, samples, rewrite);
+            // The rest is still worth sending.
+            while !outline.shapes.is_empty() && outline.encode().len() > MAX_SCHEMA {
+                outline.shapes.forget_deepest();
             }
             Some(outline)
         })
@@ -144,13 +143,6 @@ fn find_names(at: Option<Cursor<'_>>, node: &Node<'_>, found: &mut Vec<Written>)
     });
 }
 
-struct Samples {
-    /// Texts that together hold each struct and variant.
-    texts: Vec<String>,
-    /// The names of the variants in opaque parts.
-    variants: VecSet<&'static str>,
-}
-
 /// Returns the outline without its written names.
 fn trace(read: &dyn Fn(&mut dyn Source<'_>)) -> (Outline, Samples) {
     let mut tracer = Tracer {
@@ -170,33 +162,7 @@ fn trace(read: &dyn Fn(&mut dyn Source<'_>)) -> (Outline, Samples) {
         decimals: tracer.decimals,
         shapes: Shapes::default(),
     };
-    let samples = Samples {
-        texts: root.samples,
-        variants: tracer.opaque_variants,
-    };
-    (outline, samples)
-}
-
-/// The text around one value, which leads the type to that value.
-#[derive(Default)]
-struct Place {
-    before: String,
-    after: String,
-    depth: usize,
-}
-
-impl Place {
-    fn inside(&self, before: &str, after: &str) -> Self {
-        Self {
-            before: format!("{}{before}", self.before),
-            after: format!("{after}{}", self.after),
-            depth: self.depth + 1,
-        }
-    }
-
-    fn member(&self, name: &str) -> Self {
-        self.inside(&format!("{{{}:", quoted(name)), "}")
-    }
+    (outline, Samples::new(root.samples, tracer.opaque_variants))
 }
 
 /// The type of one value.
@@ -545,9 +511,14 @@ impl Tracer<'_> {
     }
 
     fn outcome(&self, place: &Place, json: &str, may_be_null: bool) -> Outcome {
-        match json {
-            "null" if !may_be_null => Err(None),
-            _ => self.observe(place, json).outcome.unwrap_or(Err(None)),
+        if json == "null" && !may_be_null {
+            return Err(None);
+        }
+        let (observed, errors) = Rejections::during(|| self.observe(place, json));
+        match observed.outcome {
+            // An `untagged` enum hides the errors of its variants, so the search follows its first variant.
+            Some(Err(None)) => Err(errors.wanted.get(&0).copied()),
+            outcome => outcome.unwrap_or(Err(None)),
         }
     }
 
@@ -559,8 +530,7 @@ impl Tracer<'_> {
     }
 
     fn observe(&self, place: &Place, json: &str) -> Observed {
-        let text = format!("{}{json}{}", place.before, place.after);
-        log::observe(&text, place.before.len(), self.read)
+        log::observe(&place.around(json), place.before.len(), self.read)
     }
 
     fn push(&mut self, ty: Type) -> Ref {
