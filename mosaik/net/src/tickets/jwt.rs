@@ -5,6 +5,9 @@
 
 mod algorithm;
 mod error;
+#[cfg(any(feature = "test-support", fuzzing))]
+#[path = "../../harnesses/tokens.rs"]
+mod fuzz;
 mod jwk;
 mod key;
 mod key_set;
