@@ -2,10 +2,10 @@
 
 use std::{
     sync::{Arc, Mutex},
-    time::Duration,
+    time::{Duration, UNIX_EPOCH},
 };
 
-use futures::stream;
+use futures::{future::join_all, stream};
 use mosaik::{
     dynamic::{Client, Input},
     sim::{Conditions, World},
@@ -91,6 +91,36 @@ fn import_at_8_mbit_keeps_topic_online() {
 #[ignore = "heavy"]
 fn import_at_1_mbit_keeps_topic_online() {
     check_import(125_000, 40);
+}
+
+/// The messages need 32 s on the link, and a command times out after 10 s.
+#[test]
+#[ignore = "long"]
+fn concurrent_delayed_sends_at_1_mbit_wait_like_plain_ones() {
+    for is_delayed in [false, true] {
+        with_store(1, ROOMY, async |topic| {
+            topic.send(0..=0).await;
+            limit_links(&topic.world, 125_000);
+            let send = async |number: u64| {
+                let message = large(number, 100_000);
+                match is_delayed {
+                    true => topic.producer.send_at(UNIX_EPOCH, message).await.map(drop),
+                    false => topic.producer.send(message).await.map(drop),
+                }
+            };
+            let began = topic.world.elapsed();
+            let sent = join_all((1..=40).map(&send)).await;
+            let took = topic.world.elapsed() - began;
+            assert_eq!(sent, vec![Ok(()); 40], "delayed: {is_delayed}");
+            assert!(took > 30 * SECOND, "{took:?}");
+
+            topic.world.set_conditions(Conditions::lan());
+            let mut reader = topic.reader().build();
+            for number in 0..=40 {
+                assert_eq!(reader.recv().await.unwrap().0.number, number);
+            }
+        });
+    }
 }
 
 /// Each job needs ten seconds on the link, which is longer than a lease. Each handler runs during the next job's transfer.
