@@ -212,7 +212,7 @@ impl Deployment {
         !has_switched.unwrap()
     }
 
-    async fn leading_host(&self) -> usize {
+    pub(super) async fn leading_host(&self) -> usize {
         let report = self.on(0, async |(network, _)| {
             network.groups().report("desk").await
         });

@@ -2,6 +2,7 @@
 
 mod campaign;
 mod early;
+mod pauses;
 pub(crate) mod programs;
 mod revisions;
 mod stores;
