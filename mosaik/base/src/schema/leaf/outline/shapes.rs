@@ -96,7 +96,9 @@ impl Shapes {
     ) -> impl Iterator<Item = Replacement<'a>> {
         self.0.iter().filter_map(|(path, shapes)| {
             let readers = reader.0.get(path)?;
-            let (written, read) = shapes.iter().find_map(|shape| shape.replaced_in(readers))?;
+            let (written, read) = shapes
+                .iter()
+                .find_map(|shape| shape.replaced_in(readers, shapes))?;
             Some(Replacement {
                 path,
                 written,
@@ -108,7 +110,13 @@ impl Shapes {
 
 impl Shape {
     /// Compares this object with the most similar one among the `readers` that find their required fields in it.
-    fn replaced_in<'a>(&'a self, readers: &'a [Self]) -> Option<(&'a str, &'a str)> {
+    ///
+    /// `writers` are all objects that the writer has at this path.
+    fn replaced_in<'a>(
+        &'a self,
+        readers: &'a [Self],
+        writers: &[Self],
+    ) -> Option<(&'a str, &'a str)> {
         let is_written = |name: &&String| self.written.contains(*name);
         let replaced = |reader: &'a Self| {
             let mut names = self.written.iter();
@@ -124,8 +132,13 @@ impl Shape {
         let closest = readers.iter().filter(can_read).max_by_key(|reader| {
             let shared = reader.written.iter().filter(is_written).count();
             (shared, replaced(reader).is_none())
-        });
-        replaced(closest?)
+        })?;
+        // If the writer has the reader's object too, this object belongs to a further variant, and nothing was renamed.
+        let is_unchanged = |writer: &Self| writer.written == closest.written;
+        if writers.iter().any(is_unchanged) {
+            return None;
+        }
+        replaced(closest)
     }
 }
 

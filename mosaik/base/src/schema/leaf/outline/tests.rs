@@ -74,6 +74,10 @@ types! {
     enum LooseOrAny<F> { Qty(Qty), Fill(Flattened<F>), Any(Value) }
     #[serde(untagged)]
     enum ByType { Text { id: String, note: Option<String> }, Number { id: u64, memo: Option<String> } }
+    #[serde(untagged)]
+    enum Feed { Trade { trade: u64, data: Memo } }
+    #[serde(untagged)]
+    enum WiderFeed { Trade { trade: u64, data: Memo }, Ticker { ticker: u64, data: Note } }
     #[serde(tag = "type")]
     enum Branches<F> { Leaf, Node { children: Vec<Branches<F>>, next: Option<Box<Branches<F>>>, body: Option<F> } }
     struct Limits<const KEY: u8> { #[serde(default = "limits::<KEY>")] limits: BTreeMap<u8, u8> }
@@ -372,6 +376,13 @@ fn added_or_removed_field_in_an_untraced_part_connects() {
     let node = json!({ "type": "Node", "children": [], "body": { "memo": "a" } });
     connects::<Branches<Memo>, Branches<MemoAndNote>>(node, &[]);
     connects::<BTreeMap<u8, Value>, BTreeMap<String, Value>>(json!({ "1": 2 }), &[]);
+}
+
+#[test]
+fn added_variant_of_an_untagged_enum_connects() {
+    let trade = || json!({ "trade": 1, "data": { "memo": "a" } });
+    connects::<WiderFeed, Feed>(trade(), &[]);
+    connects::<Feed, WiderFeed>(trade(), &[]);
 }
 
 #[test]
