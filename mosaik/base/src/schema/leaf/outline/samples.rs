@@ -15,7 +15,7 @@ use crate::{
             guess,
             tree::{Node, quoted},
         },
-        reader::Rejections,
+        reader::{Rejections, Wanted},
     },
 };
 
@@ -25,6 +25,9 @@ pub(super) const MAX_GUESSES: usize = 1024;
 const MAX_FILL_GUESSES: usize = 4096;
 /// Empty values that are nested more deeply stay empty.
 const MAX_FILL_DEPTH: usize = 16;
+/// No search goes deeper than a text that has caused more errors. If two variants of an `untagged` enum recurse through
+/// the same field, each level of nesting doubles the errors, and the time that serde needs.
+const MAX_ERRORS: usize = 128;
 
 /// The text around one value, which leads the type to that value.
 #[derive(Default)]
@@ -88,7 +91,7 @@ impl Samples {
                 // Any other number of errors means that another variant has taken the value.
                 match is_accepted && errors.all.len() == attempt && json != "null" {
                     true => Ok(()),
-                    false => Err(errors.wanted.get(&attempt).copied()),
+                    false => Err(wanted_by(&errors, attempt)),
                 }
             };
             let found = guess::search_variants(&read, MAX_GUESSES, &self.guesses);
@@ -101,11 +104,22 @@ impl Samples {
     }
 }
 
+/// The member that the error at `index` asks for, and with which a search should continue.
+pub(super) fn wanted_by(errors: &Rejections, index: usize) -> Option<Wanted> {
+    if errors.all.len() > MAX_ERRORS {
+        return None;
+    }
+    errors.wanted.get(&index).copied()
+}
+
 /// Finds the type's attempts to read the value at `place`, each as the number of errors that precede it.
 ///
 /// Only an `untagged` enum makes more than one. The errors that two different values share come from other places.
 fn attempts_at(place: &Place, rewrite: Rewrite) -> Range<usize> {
     let (_, for_flag) = read(&place.around("true"), rewrite);
+    if for_flag.all.len() > MAX_ERRORS {
+        return Range::default();
+    }
     let (is_accepted, for_object) = read(&place.around("{}"), rewrite);
     let is_shared = |(one, other): &(&String, &String)| one == other;
     let earlier = iter::zip(&for_flag.all, &for_object.all)

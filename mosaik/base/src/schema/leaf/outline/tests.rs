@@ -78,6 +78,9 @@ types! {
     enum Feed { Trade { trade: u64, data: Memo } }
     #[serde(untagged)]
     enum WiderFeed { Trade { trade: u64, data: Memo }, Ticker { ticker: u64, data: Note } }
+    #[serde(untagged)]
+    enum Forked { Left { fork: Box<Fork>, left: u8 }, Right { fork: Box<Fork>, right: u8 }, Leaf { leaf: u8 } }
+    struct Fork { child: Forked }
     #[serde(tag = "type")]
     enum Branches<F> { Leaf, Node { children: Vec<Branches<F>>, next: Option<Box<Branches<F>>>, body: Option<F> } }
     struct Limits<const KEY: u8> { #[serde(default = "limits::<KEY>")] limits: BTreeMap<u8, u8> }
@@ -383,6 +386,12 @@ fn added_variant_of_an_untagged_enum_connects() {
     let trade = || json!({ "trade": 1, "data": { "memo": "a" } });
     connects::<WiderFeed, Feed>(trade(), &[]);
     connects::<Feed, WiderFeed>(trade(), &[]);
+}
+
+/// serde needs twice the time for each further level of such a text.
+#[test]
+fn trace_of_untagged_variants_with_one_recursive_field_ends() {
+    connects::<Forked, Forked>(json!({ "leaf": 1 }), &[]);
 }
 
 #[test]

@@ -16,7 +16,7 @@ use std::{
 
 use super::{
     model::{Cursor, Members, Outline, Owner},
-    samples::{MAX_GUESSES, Place, Samples},
+    samples::{MAX_GUESSES, Place, Samples, wanted_by},
     shapes::Shapes,
 };
 use crate::{
@@ -517,7 +517,7 @@ impl Tracer<'_> {
         let (observed, errors) = Rejections::during(|| self.observe(place, json));
         match observed.outcome {
             // An `untagged` enum hides the errors of its variants, so the search follows its first variant.
-            Some(Err(None)) => Err(errors.wanted.get(&0).copied()),
+            Some(Err(None)) => Err(wanted_by(&errors, 0)),
             outcome => outcome.unwrap_or(Err(None)),
         }
     }
