@@ -7,6 +7,7 @@ use serde::de::{Error as _, Unexpected};
 use super::{
     log::{Entry, Event, Log, Request},
     tree::{self, Content, MAX_DEPTH, Node, RAW_NUMBER, RAW_VALUE, WRAPPED},
+    writer::is_sample,
 };
 use crate::schema::{
     model::Type,
@@ -418,6 +419,14 @@ impl<'de> Source<'de> for Walk<'de> {
         let name = self.read_str("enum")?;
         self.at = At::Nothing;
         Ok(Identifier::Name(name))
+    }
+
+    /// serde_json rejects such a tag, so only a sample may have one.
+    fn tag_number(&self) -> Option<u64> {
+        match self.at {
+            At::Value(node) if is_sample() => node.text.parse().ok(),
+            _ => None,
+        }
     }
 
     fn identified(

@@ -46,15 +46,19 @@ impl Text {
 
 thread_local! {
     /// The function that writes a type can pass nothing to its writer.
-    static SHOWS_SKIPPED: Cell<bool> = const { Cell::new(false) };
+    static IS_SAMPLE: Cell<bool> = const { Cell::new(false) };
 }
 
-/// While `write` runs, a field that `skip_serializing_if` leaves out is written as `null`. Only samples are written so.
-pub(super) fn showing_skipped<T>(write: impl FnOnce() -> T) -> Option<T> {
-    SHOWS_SKIPPED.set(true);
+/// Reads or writes a sample. Its tags may be numbers, and a field that `skip_serializing_if` leaves out is written as `null`.
+pub(super) fn sampling<T>(write: impl FnOnce() -> T) -> Option<T> {
+    IS_SAMPLE.set(true);
     let written = rt::caught(write);
-    SHOWS_SKIPPED.set(false);
+    IS_SAMPLE.set(false);
     written.ok()
+}
+
+pub(super) fn is_sample() -> bool {
+    IS_SAMPLE.get()
 }
 
 /// Writes a value. An error names the innermost field that has failed.
@@ -420,7 +424,7 @@ macro_rules! compounds {
 
             $(
                 fn $skip(&mut self, name: &'static str) -> Written {
-                    match SHOWS_SKIPPED.get() {
+                    match IS_SAMPLE.get() {
                         true => self.field(name, &()),
                         false => Ok(()),
                     }

@@ -203,6 +203,9 @@ impl<'de, S: Source<'de> + ?Sized> Deserializer<'de> for Reader<'_, S> {
     }
 
     fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+        if let Some(number) = self.0.tag_number() {
+            return visitor.visit_u64(number);
+        }
         match self.0.is_human_readable() {
             true => self.deserialize_str(visitor),
             false => self.empty(Empty::Any, visitor),

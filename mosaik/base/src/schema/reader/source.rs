@@ -80,6 +80,11 @@ pub trait Source<'de> {
 
     fn variant(&mut self) -> Result<Identifier<'_>, ReadError>;
 
+    /// The number of a variant, if the current value is a tag that gives it in place of the name.
+    fn tag_number(&self) -> Option<u64> {
+        None
+    }
+
     /// Reports the member that the type has made of the last field or variant, unless the type has failed.
     /// `rust_name` is the type of that member.
     fn identified(

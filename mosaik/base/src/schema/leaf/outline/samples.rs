@@ -8,12 +8,12 @@ use std::{cell::Cell, collections::VecDeque, iter, ops::Range};
 
 use crate::{
     compact::VecSet,
-    rt,
     schema::{
         leaf::{
             content::Rewrite,
             guess,
             tree::{Node, quoted},
+            writer::sampling,
         },
         reader::{Rejections, Wanted},
     },
@@ -86,22 +86,61 @@ impl Samples {
             return;
         }
         for attempt in attempts {
-            let read = |json: &str| {
-                let (is_accepted, errors) = read(&place.around(json), rewrite);
-                // Any other number of errors means that another variant has taken the value.
-                match is_accepted && errors.all.len() == attempt && json != "null" {
-                    true => Ok(()),
-                    false => Err(wanted_by(&errors, attempt)),
-                }
-            };
-            let found = guess::search_variants(&read, MAX_GUESSES, &self.guesses);
-            self.variants.extend(found.variants);
-            let values = found.simplest.into_iter().chain(found.texts);
-            let containers = values.filter(|json| json.starts_with(['{', '[']));
-            self.texts
-                .extend(containers.map(|json| place.around(&json)));
+            let texts = self.search(&|json| place.around(json), attempt, rewrite);
+            self.texts.extend(texts);
         }
     }
+
+    /// Adds a sample for each variant of the enum at `place`, whose `tag` takes any name because of `#[serde(other)]`.
+    ///
+    /// No error names these variants, but serde also selects them by number.
+    pub(super) fn number_variants(&mut self, place: &Place, tag: &str, rewrite: Rewrite) {
+        let attempt = attempts_at(place, rewrite).start;
+        let key = format!("{}:", quoted(tag));
+        let unknown = format!(r#"{key}"""#);
+        let mut previous = None;
+        for number in 0.. {
+            let numbered = format!("{key}{number}");
+            let whole = |json: &str| place.around(&json.replacen(&unknown, &numbered, 1));
+            let texts = self.search(&whole, attempt, rewrite);
+            // All numbers beyond the last variant give the same value.
+            let written = texts.first().and_then(|text| rewritten(text, rewrite));
+            if written == previous {
+                return;
+            }
+            previous = written;
+            self.texts.extend(texts);
+        }
+    }
+
+    /// Returns the `whole` texts of the objects and arrays that the type accepts in one of its [attempts](attempts_at).
+    fn search(
+        &mut self,
+        whole: &dyn Fn(&str) -> String,
+        attempt: usize,
+        rewrite: Rewrite,
+    ) -> Vec<String> {
+        let outcome = |json: &str| {
+            let (is_accepted, errors) = read(&whole(json), rewrite);
+            // Any other number of errors means that another variant has taken the value.
+            match is_accepted && errors.all.len() == attempt && json != "null" {
+                true => Ok(()),
+                false => Err(wanted_by(&errors, attempt)),
+            }
+        };
+        let found = guess::search_variants(&outcome, MAX_GUESSES, &self.guesses);
+        self.variants.extend(found.variants);
+        let values = found.simplest.into_iter().chain(found.texts);
+        let containers = values.filter(|json| json.starts_with(['{', '[']));
+        containers.map(|json| whole(&json)).collect()
+    }
+}
+
+/// The text that the type writes for a sample, or `None` if it rejects the sample.
+pub(super) fn rewritten(sample: &str, rewrite: Rewrite) -> Option<String> {
+    let given = Node::parse(sample).ok()?;
+    let written = sampling(|| rewrite(&mut *given.source()))?.ok()?;
+    Some(written.json)
 }
 
 /// The member that the error at `index` asks for, and with which a search should continue.
@@ -136,8 +175,5 @@ fn attempts_at(place: &Place, rewrite: Rewrite) -> Range<usize> {
 
 /// Returns whether the type accepts `text`, and all errors that it has made on the way.
 fn read(text: &str, rewrite: Rewrite) -> (bool, Rejections) {
-    Rejections::during(|| {
-        let written = rt::caught(|| rewrite(&mut *Node::parse(text)?.source()));
-        matches!(written, Ok(Ok(_)))
-    })
+    Rejections::during(|| rewritten(text, rewrite).is_some())
 }

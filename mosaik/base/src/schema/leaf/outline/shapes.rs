@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     model::{Cursor, Outline},
-    samples::{Place, Samples},
+    samples::{Place, Samples, rewritten},
 };
 use crate::{
     compact::{VecMap, VecSet},
@@ -22,7 +22,6 @@ use crate::{
         leaf::{
             content::Rewrite,
             tree::{Content, Node, quoted},
-            writer::showing_skipped,
         },
         model::{Table, Type},
     },
@@ -67,8 +66,8 @@ impl Shapes {
         };
         while let Some(sample) = learner.samples.texts.pop_front() {
             if let Ok(given) = Node::parse(&sample)
-                && let Some(Ok(text)) = showing_skipped(|| rewrite(&mut *given.source()))
-                && let Ok(written) = Node::parse(&text.json)
+                && let Some(text) = rewritten(&sample, rewrite)
+                && let Ok(written) = Node::parse(&text)
             {
                 learner.learn(&Rewritten {
                     given: Some(&given),
@@ -233,6 +232,7 @@ impl Learner {
         let mut path = value.path.clone();
         let mut fields = VecSet::new();
         if !is_traced {
+            self.find_open_tags(value, given, written);
             path += &self.tags(given, written);
             fields = self.record(&path, given, written);
         }
@@ -260,15 +260,37 @@ impl Learner {
         }
     }
 
+    /// Seeks further samples if a tag has taken the empty name for its `#[serde(other)]` variant.
+    fn find_open_tags(
+        &mut self,
+        value: &Rewritten<'_>,
+        given: &Entries<'_>,
+        written: &Entries<'_>,
+    ) {
+        for (key, written) in written {
+            if member(given, key).is_some_and(|given| given.text == r#""""#)
+                && is_name(written)
+                && self
+                    .filled
+                    .insert((format!("{}[{key}]", value.path), value.siblings.clone()))
+            {
+                self.samples
+                    .number_variants(&value.place, key, self.rewrite);
+            }
+        }
+    }
+
     /// The tags of an object, as a part of its path. A field that holds a plain enum looks like a tag, and counts as one.
     fn tags(&self, given: &Entries<'_>, written: &Entries<'_>) -> String {
         let mut tags = String::new();
         for (key, written) in written {
-            if let Content::String(name) = &written.content
-                && member(given, key).is_some()
-                && self.samples.variants.iter().any(|variant| variant == name)
+            if let Some(given) = member(given, key)
+                && let Content::String(name) = &written.content
             {
-                tags += &format!("[{key}={name}]");
+                let is_numbered = given.text.parse::<u64>().is_ok() && is_name(written);
+                if is_numbered || self.samples.variants.iter().any(|variant| variant == name) {
+                    tags += &format!("[{key}={name}]");
+                }
             }
         }
         tags
@@ -289,6 +311,11 @@ impl Learner {
         }
         written
     }
+}
+
+/// Whether a value looks like the name of a variant. A decimal is also written as a string, but begins with a digit.
+fn is_name(written: &Node<'_>) -> bool {
+    matches!(&written.content, Content::String(text) if text.starts_with(char::is_alphabetic))
 }
 
 fn is_traced_scalar(traced: Option<Cursor<'_>>, written: &Node<'_>) -> bool {

@@ -83,6 +83,12 @@ types! {
     struct Fork { child: Forked }
     #[serde(tag = "type")]
     enum Branches<F> { Leaf, Node { children: Vec<Branches<F>>, next: Option<Box<Branches<F>>>, body: Option<F> } }
+    #[serde(tag = "type")]
+    enum OpenEvent<F> { Ping, Sized { qty: u64 }, Fill(F), #[serde(other)] Unknown }
+    #[serde(tag = "type")]
+    enum OpenPrepended { Noted(Note), Fill(Memo), #[serde(other)] Unknown }
+    #[serde(tag = "type")]
+    enum OpenFill { Fill(Memo), #[serde(other)] Unknown }
     struct Limits<const KEY: u8> { #[serde(default = "limits::<KEY>")] limits: BTreeMap<u8, u8> }
     struct Typed { r#type: String }
     struct Hidden { #[serde(rename(serialize = "size"), default)] qty: u64, price: Value }
@@ -353,6 +359,11 @@ fn renamed_field_in_an_untraced_part_is_rejected() {
     check::<Flattened<Held<Option<Memo>>>, Flattened<Held<Option<Note>>>>("value.body", memo);
     check::<Branches<Memo>, Branches<Note>>("value[type=Node].body", memo);
 
+    check::<OpenEvent<Memo>, OpenEvent<Note>>("value[type=Fill]", memo);
+    check::<OpenEvent<Fill>, Event<Defaulted>>("value[type=Fill]", ["qty", "size"]);
+    check::<Flattened<OpenEvent<Memo>>, Flattened<OpenEvent<Note>>>("value[type=Fill]", memo);
+    check::<Body<OpenEvent<Memo>>, Body<OpenEvent<Note>>>(&body("[type=Fill]"), memo);
+
     check::<LooseFirst<Memo>, LooseFirst<Note>>("value", memo);
     check::<LooseFirst<Fill>, LooseFirst<Defaulted>>("value", ["qty", "size"]);
     check::<LooseOrAny<Memo>, LooseOrAny<Note>>("value", memo);
@@ -375,6 +386,7 @@ fn added_or_removed_field_in_an_untraced_part_connects() {
     connects::<Value, Event<Note>>(fill(), &[]);
     connects::<LooseFirst<Memo>, LooseFirst<MemoAndNote>>(fill(), &[]);
     connects::<LooseOrAny<MemoAndNote>, LooseOrAny<Note>>(fill(), &[]);
+    connects::<Flattened<OpenFill>, Flattened<OpenPrepended>>(fill(), &[]);
     connects::<ByType, ByType>(fill(), &[]);
     let node = json!({ "type": "Node", "children": [], "body": { "memo": "a" } });
     connects::<Branches<Memo>, Branches<MemoAndNote>>(node, &[]);

@@ -506,7 +506,7 @@ impl Tracer<'_> {
         let read = |json: &str| self.outcome(place, json, false);
         let found = guess::search_variants(&read, MAX_GUESSES, &self.variant_guesses);
         self.opaque_variants.extend(found.variants);
-        samples.extend(found.texts);
+        samples.extend(found.simplest.into_iter().chain(found.texts));
         samples
     }
 
