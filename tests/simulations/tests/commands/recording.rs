@@ -327,22 +327,27 @@ fn log_names_fired_timers_and_selects_methods() {
 fn log_continues_after_its_reader_has_stalled() {
     simulate(async {
         let shop = Shop::open().await;
-        // The log exceeds the window of a stream, so the member is still sending when the reader stops.
         let customer = "x".repeat(250_000);
-        for cents in 0..12 {
+        for cents in 0..14 {
             shop.charge(&customer, cents).await;
         }
+        // Without a limit, the reader would take a whole window of entries at once.
+        simulation().set_conditions(Conditions {
+            bandwidth: Some(1_000_000),
+            ..Conditions::lan()
+        });
         let mut log = shop.site.command(&["group", "log", "till"]);
         let mut lines = Vec::from_iter(log.out.line().await);
         log.host.pause();
         lines.extend(log.out.so_far());
-        assert!(lines.len() < 12, "the log has ended before the stall");
+        // The rest of the log must exceed the stream's window of 2 MiB, or it would arrive during the stall.
+        assert!(lines.len() <= 2, "{} lines before the stall", lines.len());
         simulation().sleep(Duration::from_secs(40)).await;
         log.host.resume();
 
         lines.extend(succeed(log).await.0);
         let ends = lines.iter().map(|line| line.rsplit(':').next().unwrap());
-        let expected = Vec::from_iter((0..12).map(|cents| format!("{cents}}}")));
+        let expected = Vec::from_iter((0..14).map(|cents| format!("{cents}}}")));
         assert_eq!(Vec::from_iter(ends), expected);
     });
 }
