@@ -317,4 +317,6 @@ fn flag_with_differing_variable_is_rejected() {
         assert!(error.contains(&format!("{variable} differ")), "{error}");
     }
     Child::command(with_equal).expect("listening on");
+    // The builder prefers a variable, so the flag's list of peers is only used if there is none.
+    Child::command(command()).expect("listening on");
 }
