@@ -20,8 +20,13 @@ use super::{
 use crate::outbox::site::Program;
 
 const SECOND: Duration = Duration::from_secs(1);
-const ROOMY: Program<TopicMember> =
-    |seat| member(seat).retain_bytes(256 << 20).queues([SHARE]).join();
+const RETAIN_BYTES: u64 = 256 << 20;
+const ROOMY: Program<TopicMember> = |seat| {
+    member(seat)
+        .retain_bytes(RETAIN_BYTES)
+        .queues([SHARE])
+        .join()
+};
 
 fn limit_links(world: &World, bytes_per_second: u64) {
     world.set_conditions(Conditions {
@@ -46,7 +51,8 @@ fn check_import(bytes_per_second: u64, count: u64) {
         bystander.send(large(0, 0)).await.unwrap();
         // The importer is on the leader's node, so its batches reach the log faster than they leave it.
         limit_links(&topic.world, bytes_per_second);
-        let importer = Item::producer(&leader.seat.network);
+        // A batch must fit into a segment, so the small retention that `Item` declares would leave one item in each batch.
+        let importer = member(&leader.seat).retain_bytes(RETAIN_BYTES).producer();
         let batch_time = SECOND.mul_f64(f64::from(1 << 20) / bytes_per_second as f64);
 
         let items = (1..=count).map(|number| large(number, 100_000));
