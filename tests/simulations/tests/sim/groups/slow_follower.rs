@@ -96,6 +96,7 @@ enum Backlog {
 
 /// A member returns over a link of 1 Mbit/s, on which one entry needs 6 s. Health must say that it lags, and nothing else.
 fn check_catch_up(is_voter: bool, backlog: Backlog) {
+    const FRAME_BYTES: u64 = 750_000;
     Simulation::DEFAULT.run(async |world| {
         let mut fleet = Fleet::new(world, 4, |host, hosts| {
             host.builder("slow", hosts).data_dir("/data")
@@ -109,13 +110,23 @@ fn check_catch_up(is_voter: bool, backlog: Backlog) {
         let leader = leader.unwrap();
         let late = if is_voter { (leader + 1) % 3 } else { 3 };
         fleet.hosts[late].crash().await;
-        for _ in 0..3 {
-            let frame = Bytes::from(vec![7; 750_000]);
-            members[leader].draw(frame).await.unwrap();
+        // `compact` keeps the log for a voter that is away, so the log has to reach the size at which a snapshot is due.
+        let frames = match backlog {
+            Backlog::Snapshot if is_voter => (64 * MIB).div_ceil(FRAME_BYTES),
+            _ => 3,
+        };
+        let frame = Bytes::from(vec![7; FRAME_BYTES as usize]);
+        for _ in 0..frames {
+            members[leader].draw(frame.clone()).await.unwrap();
         }
         if backlog == Backlog::Snapshot {
-            let compacted = fleet.nodes[leader].groups().compact("frame buffer", None);
-            compacted.await.unwrap();
+            if !is_voter {
+                let compacted = fleet.nodes[leader].groups().compact("frame buffer", None);
+                compacted.await.unwrap();
+            }
+            let log_bytes = || fleet.nodes[leader].status().groups[0].log_bytes;
+            let is_purged = || log_bytes() < frames * FRAME_BYTES;
+            Wait::DEFAULT.until(is_purged).await;
         }
         let thin = Conditions {
             bandwidth: Some(125_000),
