@@ -94,9 +94,12 @@ enum Backlog {
     Snapshot,
 }
 
+const FRAME_BYTES: u64 = 750_000;
+/// `compact` keeps the log for a voter that is away, so the log has to reach the size at which a snapshot is due.
+const FRAMES_UNTIL_SNAPSHOT: u64 = (64 * MIB).div_ceil(FRAME_BYTES);
+
 /// A member returns over a link of 1 Mbit/s, on which one entry needs 6 s. Health must say that it lags, and nothing else.
 fn check_catch_up(is_voter: bool, backlog: Backlog) {
-    const FRAME_BYTES: u64 = 750_000;
     Simulation::DEFAULT.run(async |world| {
         let mut fleet = Fleet::new(world, 4, |host, hosts| {
             host.builder("slow", hosts).data_dir("/data")
@@ -110,9 +113,8 @@ fn check_catch_up(is_voter: bool, backlog: Backlog) {
         let leader = leader.unwrap();
         let late = if is_voter { (leader + 1) % 3 } else { 3 };
         fleet.hosts[late].crash().await;
-        // `compact` keeps the log for a voter that is away, so the log has to reach the size at which a snapshot is due.
         let frames = match backlog {
-            Backlog::Snapshot if is_voter => (64 * MIB).div_ceil(FRAME_BYTES),
+            Backlog::Snapshot if is_voter => FRAMES_UNTIL_SNAPSHOT,
             _ => 3,
         };
         let frame = Bytes::from(vec![7; FRAME_BYTES as usize]);
@@ -189,10 +191,13 @@ fn voter_that_waits_for_its_snapshot_is_not_blamed() {
         for index in late {
             fleet.hosts[index].crash().await;
         }
-        let frame = Bytes::from(vec![7; 750_000]);
-        members[leader].draw(frame).await.unwrap();
-        let compacted = fleet.nodes[leader].groups().compact("video wall", None);
-        compacted.await.unwrap();
+        let frame = Bytes::from(vec![7; FRAME_BYTES as usize]);
+        for _ in 0..FRAMES_UNTIL_SNAPSHOT {
+            members[leader].draw(frame.clone()).await.unwrap();
+        }
+        let log_bytes = || fleet.nodes[leader].status().groups[0].log_bytes;
+        let is_purged = || log_bytes() < FRAMES_UNTIL_SNAPSHOT * FRAME_BYTES;
+        Wait::DEFAULT.until(is_purged).await;
         world.set_conditions(Conditions {
             bandwidth: Some(125_000),
             ..Conditions::lan()
