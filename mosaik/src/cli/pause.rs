@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
-use mosaik_base::status::{Code, suggest};
+use mosaik_base::{
+    id::TOPIC_PREFIX,
+    status::{Code, suggest},
+};
 
 use super::{
     args::Pause,
@@ -34,10 +37,8 @@ pub(super) async fn run(
     if matches!(end, End::Done) {
         match is_paused {
             true => note_paused(&args.group),
-            false => note(format_args!(
-                "`{}` is no longer paused",
-                printable(&args.group)
-            )),
+            // The order is the same whether or not the group was paused.
+            false => note(format_args!("`{}` is not paused", printable(&args.group))),
         }
     }
     Ok(end)
@@ -59,7 +60,11 @@ pub(super) async fn note_each_paused(network: &Network, groups: &[&str], answer_
 
 pub(super) fn note_paused(group: &str) {
     let unpause = suggest("group unpause {}", &[group]);
+    let waiting = match group.starts_with(TOPIC_PREFIX) {
+        true => "delayed messages, queues and retention",
+        false => "timers, leader tasks and outboxes",
+    };
     note(printable(&format!(
-        "`{group}` is paused, so its timers, leader tasks and outboxes wait for {unpause}"
+        "`{group}` is paused, so its {waiting} wait for {unpause}"
     )));
 }
