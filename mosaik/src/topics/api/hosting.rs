@@ -53,12 +53,21 @@ fn start(replica: Arc<TopicReplica>, limits: Limits) {
     let shared = &replica.group.joined().shared;
     shared.add_reporter(reporter);
     shared.task_state.serves_jobs.store(true, Ordering::Relaxed);
+    // A topic takes no message before it has limits, and its first producer may come during a pause.
+    lead(
+        &replica,
+        "`topic.limits`",
+        InPause::Runs,
+        move |replica, lead| {
+            async move { retention::declare(&replica, &lead.caller(), limits).await }.boxed()
+        },
+    );
     lead(
         &replica,
         "`topic.retention`",
         InPause::Waits,
-        move |replica, lead| {
-            async move { retention::run(&replica, &lead.caller(), limits).await }.boxed()
+        |replica, lead| {
+            async move { retention::keep_ticking(&replica, &lead.caller()).await }.boxed()
         },
     );
     // Without releases, the tail would fill up, and a paused topic would take no more messages.

@@ -2,7 +2,6 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use futures::future::try_join;
 use mosaik_base::rt;
 use tracing::warn;
 
@@ -20,7 +19,8 @@ use crate::{
     },
 };
 
-pub(crate) async fn run(
+/// Brings the program's limits and queues into the state.
+pub(crate) async fn declare(
     replica: &TopicReplica,
     lead: &Caller,
     program: Limits,
@@ -33,15 +33,12 @@ pub(crate) async fn run(
     if declared.is_none_or(|limits| limits.raised(limits, program) != limits) {
         insist(lead, &Upkeep::Declare(program)).await?;
     }
-    try_join(
-        keep_ticking(replica, lead),
-        await_room(replica, lead, refused),
-    )
-    .await
-    .map(drop)
+    await_room(replica, lead, refused).await
 }
 
-async fn keep_ticking(replica: &TopicReplica, lead: &Caller) -> anyhow::Result<()> {
+/// Advances the age clock, once the topic has limits.
+pub(crate) async fn keep_ticking(replica: &TopicReplica, lead: &Caller) -> anyhow::Result<()> {
+    replica.until_work(|log| log.declared.map(drop)).await;
     let progress = lead.shared.progress();
     let mut last_tick = None;
     let mut idle_since = rt::now();

@@ -272,3 +272,23 @@ fn paused_topic_takes_messages_and_holds_delayed_ones_back() {
         assert_eq!(within(consumer.recv()).await.unwrap().0, Chore(2));
     });
 }
+
+#[test]
+fn paused_topic_takes_its_first_message() {
+    simulate(async {
+        let mut site = Site::new(World::new("unused topic"));
+        let node = site.add_node(site.durable().tags(["paused chores"])).await;
+        let name = "topic:paused chores";
+        let (_, code, notes) = run(site.command(&["group", "pause", name])).await;
+        assert_eq!(code, 0, "{notes:#?}");
+        assert!(notes.concat().contains("delayed messages"), "{notes:#?}");
+
+        let producer = Chore::producer(&node);
+        within(producer.send(Chore(0))).await.unwrap();
+
+        succeed(&site, &["group", "unpause", name]).await;
+        let (_, code, notes) = run(site.command(&["group", "unpause", name])).await;
+        assert_eq!(code, 0, "{notes:#?}");
+        assert!(notes.concat().contains("is not paused"), "{notes:#?}");
+    });
+}
