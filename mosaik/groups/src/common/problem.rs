@@ -22,7 +22,12 @@ pub enum GroupProblem {
     /// This member's replica has stopped for the given reason, and has not recovered yet.
     Sick(String),
     /// Another voter is not connected, or does not work.
-    VoterMissing { peer: PeerId, why: String },
+    VoterMissing {
+        peer: PeerId,
+        why: String,
+        /// Whether the voter is connected and advances in the log. Only the leader knows that.
+        is_catching_up: bool,
+    },
     /// The quorum is lost. The text says what recovery waits for.
     AwaitsRecovery(String),
     /// This writer could replace a missing voter, and has never been ready.
@@ -60,7 +65,7 @@ impl GroupProblem {
     pub fn describe(&self) -> Sentence {
         match self {
             Self::Sick(why) => format!("sick: {why}").into(),
-            Self::VoterMissing { peer, why } => {
+            Self::VoterMissing { peer, why, .. } => {
                 Sentence::about("voter ", *peer, &format!(": {why}"))
             }
             Self::AwaitsRecovery(waits) => {
@@ -135,13 +140,25 @@ impl Problems {
         })
     }
 
+    /// The missing voters that won't return by merely catching up.
+    pub fn absent_voters(&self) -> impl Iterator<Item = PeerId> {
+        self.iter().filter_map(|problem| match problem {
+            GroupProblem::VoterMissing {
+                peer,
+                is_catching_up: false,
+                ..
+            } => Some(*peer),
+            _ => None,
+        })
+    }
+
     pub fn is_missing(&self, voter: PeerId) -> bool {
         self.why_missing(voter).is_some()
     }
 
     pub fn why_missing(&self, voter: PeerId) -> Option<&String> {
         self.iter().find_map(|problem| match problem {
-            GroupProblem::VoterMissing { peer, why } if *peer == voter => Some(why),
+            GroupProblem::VoterMissing { peer, why, .. } if *peer == voter => Some(why),
             _ => None,
         })
     }

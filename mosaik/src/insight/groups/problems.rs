@@ -147,8 +147,11 @@ fn assess(
         }
         GroupProblem::Paused => {
             let unpause = suggest("group unpause {}", &[&subject.name]);
-            let remedy =
-                format!("let its timers, leader tasks and outboxes continue with {unpause}");
+            let waiting = match group.topic {
+                Some(_) => "delayed messages, queues and retention",
+                None => "timers, leader tasks and outboxes",
+            };
+            let remedy = format!("let its {waiting} continue with {unpause}");
             risk(Code::GroupPaused, &remedy)
         }
         GroupProblem::VotersInMemory => {
@@ -263,8 +266,12 @@ fn remedy(status: &GroupStatus, group: &Group, obstacle: Obstacle) -> String {
 
 /// The risk that voters are missing, or that too few have ever joined.
 fn few_voters(subject: &Subject, status: &GroupStatus, group: &Group) -> Option<Problem> {
-    let missing = group.voters.iter().filter(|voter| voter.missing.is_some());
-    let missing: Vec<_> = missing.map(|voter| voter.peer).collect();
+    let mut missing = Vec::from_iter(status.problems.absent_voters());
+    // A voter that is catching up must never be offered for removal.
+    let only_lag = missing.is_empty();
+    if only_lag {
+        missing.extend(status.problems.missing_voters());
+    }
     let spare = match group.spare {
         Some(0) => "no voter is left to spare".into(),
         Some(spare) => format!("{spare} more may fail"),
@@ -275,7 +282,8 @@ fn few_voters(subject: &Subject, status: &GroupStatus, group: &Group) -> Option<
         for peer in &missing[1..] {
             voters = voters.then(Sentence::about(" and voter ", *peer, ""));
         }
-        let cause = voters.then(format!(" is missing, and {spare}"));
+        let state = if only_lag { "catching up" } else { "missing" };
+        let cause = voters.then(format!(" is {state}, and {spare}"));
         // A successor with the same name may have taken the vote by the time that the operator acts.
         let remove = suggest("group remove {} {}", &[&subject.name, &missing[0].short()]);
         let otherwise = match group.is_key {
@@ -283,7 +291,11 @@ fn few_voters(subject: &Subject, status: &GroupStatus, group: &Group) -> Option<
             Some(true) => "run a further host, which takes the key after `evict_after`",
             _ => &format!("retire it with {remove}"),
         };
-        let remedy = &format!("bring it back, or {otherwise}; {}", details(subject));
+        let advice = match only_lag {
+            true => "keep all voters running until it has caught up",
+            false => &format!("bring it back, or {otherwise}"),
+        };
+        let remedy = &format!("{advice}; {}", details(subject));
         let alert = match group.spare {
             Some(0) => Alert::NoVoterToSpare,
             _ => Alert::VoterMissing,

@@ -112,10 +112,8 @@ impl Checkup {
             status.problems.push(GroupProblem::Sick(why.clone()));
         }
         if let Some(membership) = &status.membership {
-            for (peer, why) in self.missing(host, membership) {
-                status
-                    .problems
-                    .push(GroupProblem::VoterMissing { peer, why });
+            for problem in self.missing(host, membership).into_values() {
+                status.problems.push(problem);
             }
             let notes = self.link_notes(host, membership);
             status.membership_notes.extend(notes);
@@ -383,7 +381,7 @@ impl Checkup {
     }
 
     /// The other voters that are not connected or do not work, each with the reason.
-    fn missing(&self, host: &Host, membership: &Membership) -> VecMap<PeerId, String> {
+    fn missing(&self, host: &Host, membership: &Membership) -> VecMap<PeerId, GroupProblem> {
         let roll = &self.roll_call;
         let me = host.me();
         let leads = host.leads();
@@ -391,14 +389,26 @@ impl Checkup {
         for voter in membership.configs().flatten() {
             // A follower cannot tell whether the leader is silent, or its own disk is stuck.
             let fault = self.judged.verdict.failing.get(voter).filter(|_| leads);
-            let why = match (roll.sick.get(&voter.peer), fault) {
+            let (why, is_catching_up) = match (roll.sick.get(&voter.peer), fault) {
                 _ if voter.peer == me.peer => continue,
-                (Some(why), _) => why.clone(),
-                (None, _) if roll.unreached.contains(voter) => "it is not connected".into(),
-                (None, Some(fault)) => format!("it {}", fault.describe()),
+                (Some(why), _) => (why.clone(), false),
+                (None, _) if roll.unreached.contains(voter) => {
+                    ("it is not connected".into(), false)
+                }
+                (None, Some(fault)) => {
+                    (format!("it {}", fault.describe()), *fault == Fault::Behind)
+                }
                 (None, None) => continue,
             };
-            missing.insert(voter.peer, why);
+            let peer = voter.peer;
+            missing.insert(
+                peer,
+                GroupProblem::VoterMissing {
+                    peer,
+                    why,
+                    is_catching_up,
+                },
+            );
         }
         missing
     }

@@ -144,6 +144,7 @@ fn check_catch_up(is_voter: bool, backlog: Backlog) {
 
         let began = world.elapsed();
         let mut lagging = 0;
+        let mut is_awaited = false;
         while member.version() < members[leader].version() {
             let health = node.health();
             assert!(!health.to_string().contains("stuck"), "{health}");
@@ -153,9 +154,13 @@ fn check_catch_up(is_voter: bool, backlog: Backlog) {
             );
             let mut codes = health.problems.iter().map(|problem| problem.code);
             lagging += u32::from(codes.any(|code| code == Code::MemberLags));
+            let at_leader = fleet.nodes[leader].health().to_string();
+            is_awaited |=
+                at_leader.contains("is catching up") && !at_leader.contains("group remove");
             world.sleep(Duration::from_millis(500)).await;
         }
         assert!(lagging >= 8, "{lagging}");
+        assert_eq!(is_awaited, is_voter);
         within(member.when().online()).await;
     });
 }
