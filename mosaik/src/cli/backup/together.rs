@@ -286,17 +286,20 @@ impl Cut<'_> {
         let captures = captures.map(|(group, reserved)| self.capture(group, reserved));
         let captured = try_join_all(captures.map(|step| self.pace.run(Box::pin(step)))).await?;
         let (clones, ends): (Vec<_>, Vec<_>) = captured.into_iter().unzip();
+        let has_links = ends.iter().any(|ends: &Ends| !ends.partners().is_empty());
         let links = self.read_links(groups, ends).await?;
         self.operator.disconnect();
         holds.release().await?;
 
         let count = groups.len();
         let millis = (rt::now() - began).as_millis();
-        self.bar.suspend(|| {
-            note(format_args!(
-                "the links of {count} group(s) were held for {millis} ms"
-            ))
-        });
+        if has_links {
+            self.bar.suspend(|| {
+                note(format_args!(
+                    "the links of {count} group(s) were held for {millis} ms"
+                ))
+            });
+        }
         Ok((clones, links))
     }
 

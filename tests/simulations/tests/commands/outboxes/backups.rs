@@ -303,10 +303,10 @@ fn hold_of_linked_groups_ends_before_encoding() {
         backup.err.expect("asking `vault` again").await;
         // The vault can be encoded only once this message has arrived, so a link that is still held fails the backup.
         within(teller.send(1)).await.unwrap();
-        Said::of(backup, 0)
-            .await
-            .has("2 group(s) were held")
-            .has("1 group(s) were held");
+        let said = Said::of(backup, 0).await;
+        said.has("2 group(s) were held");
+        // The unrelated vault has an inbox, but no link.
+        assert!(!said.all.contains("1 group(s) were held"), "{said:?}");
         let verified = site.run(0, &["verify", &dir]).await;
         assert!(!verified.all.contains("warning"), "{verified:?}");
     });
