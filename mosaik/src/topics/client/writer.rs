@@ -34,6 +34,8 @@ use crate::{
 
 /// The pause after a full topic, so that a producer that retries at once does not flood the log.
 const FULL_PAUSE: Duration = Duration::from_millis(200);
+/// From this size on, a writer's first batch is worth a round trip that saves its repetition.
+const LARGE_BYTES: usize = 256 << 10;
 
 /// The result of a command. The outer error says that an overdue command is in doubt.
 type Submitted<T> = Result<Result<T, GroupError>, AppendError>;
@@ -45,6 +47,7 @@ pub(crate) struct Writer {
     /// Each command that has been in flight for longer than its timeout holds a clone.
     overdue: Arc<()>,
     was_full: AtomicBool,
+    has_stored: AtomicBool,
     /// Decoded at the first idempotency key.
     schema: OnceLock<Schema>,
 }
@@ -57,6 +60,7 @@ impl Writer {
             codec,
             overdue: Arc::default(),
             was_full: AtomicBool::new(false),
+            has_stored: AtomicBool::new(false),
             schema: OnceLock::new(),
         }
     }
@@ -118,6 +122,9 @@ impl Writer {
         if self.was_full.swap(false, Relaxed) {
             rt::sleep(FULL_PAUSE).await;
         }
+        if self.is_large_and_first(&batch) && self.probe_is_new().await? {
+            batch.batch.registration = Some(self.registration(&[]).await?);
+        }
         loop {
             // A declined batch has passed through the log, so an empty batch finds out when to repeat it.
             let command = if is_probing { &probe } else { &batch };
@@ -128,7 +135,10 @@ impl Writer {
             {
                 Ok(_) if is_probing => is_probing = false,
                 // The command is committed, so a majority has synced the batch in its log.
-                Ok(appended) => return Ok(appended),
+                Ok(appended) => {
+                    self.has_stored.store(true, Relaxed);
+                    return Ok(appended);
+                }
                 Err(Declined::Full(why)) => {
                     self.was_full.store(true, Relaxed);
                     return Err(AppendError::Full(why));
@@ -145,6 +155,34 @@ impl Writer {
                     rt::sleep(retry.delay()).await;
                 }
             }
+        }
+    }
+
+    /// An outbox has a new writer for each batch, so its batches never count as the first.
+    fn is_large_and_first(&self, batch: &AppendOnce) -> bool {
+        let delayed = batch.delayed.iter().map(|message| message.payload.len());
+        !self.has_stored.load(Relaxed)
+            && batch.batch.delivery.is_none()
+            && batch.batch.records.len() + delayed.sum::<usize>() >= LARGE_BYTES
+    }
+
+    /// Waits until the topic has its limits, and returns whether its log has never had a message.
+    ///
+    /// A new topic would decline a batch twice: first it lacks its limits, and then the layout.
+    async fn probe_is_new(&self) -> Result<bool, AppendError> {
+        let mut retry = RETRY;
+        let began = rt::now();
+        let probe = AppendOnce::default();
+        loop {
+            let answer = self.submit_alone(&probe).await?;
+            match answer.map_err(AppendError::of_group)? {
+                Ok(empty) => return Ok(empty.appended.position(0).offset() == 1),
+                Err(why)
+                    if why == Declined::undeclared() && began.elapsed() < self.caller.timeout => {}
+                // Even a full topic takes repetitions and delayed messages, so the batch needs its own answer.
+                Err(_) => return Ok(false),
+            }
+            rt::sleep(retry.delay()).await;
         }
     }
 

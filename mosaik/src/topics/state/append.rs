@@ -84,7 +84,7 @@ pub(crate) enum Declined {
 }
 
 impl Declined {
-    pub(super) fn undeclared() -> Self {
+    pub(crate) fn undeclared() -> Self {
         Self::Later("the leader has not set the topic's limits yet".into())
     }
 }

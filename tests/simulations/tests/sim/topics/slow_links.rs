@@ -99,6 +99,28 @@ fn import_at_1_mbit_keeps_topic_online() {
     check_import(125_000, 40);
 }
 
+/// The message needs 8 s on the producer's link. The members have a fast network.
+#[test]
+fn first_large_message_crosses_link_once() {
+    with_store(3, ROOMY, async |topic| {
+        let desk = topic.world.host("desk");
+        for node in topic.running() {
+            let slow = Conditions {
+                bandwidth: Some(125_000),
+                ..Conditions::lan()
+            };
+            topic.world.set_link(&desk, &node.host, Some(slow));
+        }
+        topic.producer.when().online().await;
+
+        let began = topic.world.elapsed();
+        let sent = topic.producer.send(large(1, 1_000_000)).await.unwrap();
+        let took = topic.world.elapsed() - began;
+        assert_eq!(sent.offset(), 1);
+        assert!(took > 7 * SECOND && took < 14 * SECOND, "{took:?}");
+    });
+}
+
 /// The messages need 32 s on the link, and a command times out after 10 s.
 #[test]
 #[ignore = "long"]
