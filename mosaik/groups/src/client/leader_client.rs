@@ -38,6 +38,8 @@ use crate::{
 pub(crate) const DISOWNED: CloseCode = CloseCode::Superseded;
 /// Capacity of the send queue. Further requests wait for room.
 const BACKLOG: usize = 1024;
+/// An item of this size can fill the queue of a slow link.
+const LARGE_BYTES: usize = 64 << 10;
 
 /// The requesting end of a stream to a member. Clones share the stream.
 #[derive(Clone, Debug)]
@@ -50,7 +52,8 @@ pub struct LeaderClient {
 /// The reply channel of a request.
 #[derive(Debug)]
 enum Waiter {
-    Submit(oneshot::Sender<SubmitResult>),
+    /// With the size of the item.
+    Submit(oneshot::Sender<SubmitResult>, usize),
     Read(oneshot::Sender<ReadIndexResult>),
     Query(oneshot::Sender<Answered>),
 }
@@ -75,7 +78,7 @@ impl LeaderClient {
             let mut half = tx.into_half();
             // A caller that has its result from the local replica no longer waits.
             let awaits_item =
-                |waiter: &Waiter| matches!(waiter, Waiter::Submit(reply) if !reply.is_closed());
+                |waiter: &Waiter| matches!(waiter, Waiter::Submit(reply, _) if !reply.is_closed());
             let result = tokio::select! {
                 biased;
                 result = receive(rx, &table, &status_updates) => result,
@@ -108,13 +111,15 @@ impl LeaderClient {
     /// Queues an item and returns the receiver for its result. If the future is dropped before it
     /// completes, the item is not sent.
     pub async fn send(&self, item: Item, traces: &Traces) -> Result<ResultReceiver, SubmitError> {
+        let size = item.size();
         // The contexts are dropped if they don't fit in the item's frame.
-        let traces = match item.size() + traces.size() <= MAX_ITEM {
+        let traces = match size + traces.size() <= MAX_ITEM {
             true => traces.clone(),
             false => Traces::NONE,
         };
         let request = |id| Request::Submit { id, item, traces };
-        self.ask(Waiter::Submit, request).await
+        self.ask(move |reply| Waiter::Submit(reply, size), request)
+            .await
     }
 
     /// Asks the leader for the read index.
@@ -132,6 +137,15 @@ impl LeaderClient {
     /// Whether no item or query is waiting for a response.
     pub fn is_idle(&self) -> bool {
         !(self.requests.table()).has(1, |waiter| !matches!(waiter, Waiter::Read(_)))
+    }
+
+    /// Whether a large item is waiting for a response.
+    pub(crate) fn has_large_item(&self) -> bool {
+        let table = self.requests.table();
+        table.has(
+            1,
+            |waiter| matches!(waiter, Waiter::Submit(_, size) if *size >= LARGE_BYTES),
+        )
     }
 
     /// An `async fn` would hold each argument twice, in the future of every command.
@@ -158,7 +172,7 @@ async fn receive(
     while let Some(response) = rx.recv().await? {
         match response {
             Response::Submitted { id, result } => {
-                if let Some(Waiter::Submit(reply)) = table.take(id) {
+                if let Some(Waiter::Submit(reply, _)) = table.take(id) {
                     drop(reply.send(result));
                 }
             }

@@ -57,6 +57,8 @@ const WATCH: Duration = Duration::from_millis(100);
 /// How long a member may be silent while requests are pending. If four round trips take longer,
 /// that time applies instead.
 const SILENCE: Duration = Duration::from_millis(500);
+/// How long a ping may take beside a large item, as long as packets arrive from the member.
+const SILENCE_IN_TRANSFER: Duration = Duration::from_secs(10);
 /// How long an idle connection may be quiet before the client sends a ping. All clients of a node share
 /// the ping, which replaces the connection's keep-alive.
 const IDLE: Duration = Duration::from_millis(700);
@@ -767,19 +769,31 @@ impl Connector {
 async fn detect_silence(forwarding: LeaderClient, peer_connection: PeerConnection, tasks: Tasks) {
     while !forwarding.is_closed() {
         rt::sleep(WATCH).await;
-        let rtt = peer_connection.connection.rtt().unwrap_or_default();
-        let silence = SILENCE.max(rtt.saturating_mul(4));
         let is_due = !forwarding.is_idle() || peer_connection.last_contact().elapsed() >= IDLE;
-        if is_due
-            && rt::timeout_awake(silence, peer_connection.flush())
-                .await
-                .is_none()
-        {
+        if is_due && !answers_ping(&peer_connection, forwarding.has_large_item()).await {
             debug!("a member is silent");
             break;
         }
     }
     tasks.cancel();
+}
+
+/// On a slow link, a large item delays the ping or causes its loss. A new stream would have to repeat the whole item.
+async fn answers_ping(peer_connection: &PeerConnection, has_large_item: bool) -> bool {
+    let connection = &peer_connection.connection;
+    let rtt = connection.rtt().unwrap_or_default();
+    let silence = SILENCE.max(rtt.saturating_mul(4));
+    let overdue = rt::timeout_awake(silence, std::future::pending::<()>());
+    let stalled = async {
+        if has_large_item {
+            rt::timeout_awake(SILENCE_IN_TRANSFER, connection.falls_silent()).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = peer_connection.flush() => true,
+        _ = futures::future::join(overdue, stalled) => false,
+    }
 }
 
 async fn changed(served: Option<&mut Served>) -> bool {
