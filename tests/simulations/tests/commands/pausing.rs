@@ -202,7 +202,7 @@ fn paused_restore_and_import_run_nothing_on_the_old_state() {
 }
 
 #[test]
-fn pause_of_an_import_shows_in_the_log_and_after_later_imports() {
+fn paused_import_is_logged_and_reported() {
     simulate(async {
         let chains = Chains::start(Site::new(World::new("paused")), 1, |builder| builder).await;
         chains.until_active(0).await;

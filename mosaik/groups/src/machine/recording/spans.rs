@@ -68,7 +68,7 @@ impl Spans {
                 Ok(Some(Part::Entries(entries))) => spans.all[current].extend(&entries),
                 Ok(Some(Part::Types(_) | Part::Digests(_))) => {}
                 Ok(None) => return Ok(spans),
-                // Nobody can read past damage, but the entries before it stay usable.
+                // The search ends at a damaged record. The entries before that record can still be replayed.
                 Err(ReplayError::Damaged(why)) => {
                     spans.damage = Some(why);
                     return Ok(spans);

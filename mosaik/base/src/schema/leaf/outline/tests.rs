@@ -402,7 +402,7 @@ fn added_variant_of_an_untagged_enum_connects() {
 
 /// serde needs twice the time for each further level of such a text.
 #[test]
-fn trace_of_untagged_variants_with_one_recursive_field_ends() {
+fn trace_of_recursive_untagged_enum_ends() {
     connects::<Forked, Forked>(json!({ "leaf": 1 }), &[]);
 }
 

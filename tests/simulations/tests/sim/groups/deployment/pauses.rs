@@ -96,7 +96,7 @@ impl Deployment {
 
 #[test]
 #[ignore = "long"]
-fn commands_beside_a_switch_wait_for_no_count_and_no_decoding() {
+fn commands_during_switch_do_not_wait() {
     with_deployment(15, true, [old::PROGRAM; 3], async |deployment| {
         let world = &deployment.world;
         deployment.upgrade(0, Upgrade::Hold).await.unwrap();
