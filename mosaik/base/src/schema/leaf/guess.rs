@@ -27,7 +27,7 @@ const MAX_ATTEMPTS: usize = 4096;
 /// The most fields and variants of a text, which bounds the recursion.
 const MAX_MEMBERS: usize = 128;
 /// The most variants of one value for which a text is sought.
-const MAX_VARIANTS: usize = 512;
+pub(super) const MAX_VARIANTS: usize = 512;
 
 /// Opens an object, to which later steps add fields.
 const OBJECT: &str = "{";
@@ -74,10 +74,11 @@ pub(super) fn search(read: &dyn Fn(&str) -> Outcome, attempts_left: usize) -> Op
 /// Texts that together hold each variant of the enums that a value requires.
 #[derive(Default)]
 pub(super) struct Variants {
-    /// The first text that was found without a demand for any variant.
-    pub(super) simplest: Option<String>,
+    /// The first text is the one that was found without a demand for any variant.
     pub(super) texts: Vec<String>,
     pub(super) variants: Vec<&'static str>,
+    /// Whether one of the searches has found no text.
+    pub(super) has_gap: bool,
 }
 
 /// Repeats the [`search`] for each variant that the type's errors name. All searches together try at most `budget` texts.
@@ -116,10 +117,9 @@ pub(super) fn search_variants(
             values: &values,
             attempts_left: attempts.min(budget.get()),
         };
-        let text = search.add_value(&Draft::default());
-        match chosen.is_empty() {
-            true => found.simplest = text,
-            false => found.texts.extend(text),
+        match search.add_value(&Draft::default()) {
+            Some(text) => found.texts.push(text),
+            None => found.has_gap = true,
         }
         for names in met.into_inner() {
             if !known.contains(&names) && found.variants.len() + names.len() <= MAX_VARIANTS {

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     model::{Cursor, Outline},
-    samples::{Place, Samples, rewritten},
+    samples::{Place, Samples, Visit, rewritten},
 };
 use crate::{
     compact::{VecMap, VecSet},
@@ -26,9 +26,6 @@ use crate::{
         model::{Table, Type},
     },
 };
-
-/// The key that is tried in an empty map.
-const MAP_KEY: &str = "0";
 
 /// The objects that a type has written for its untraced parts.
 ///
@@ -63,6 +60,7 @@ impl Shapes {
             samples,
             rewrite,
             filled: VecSet::new(),
+            visited: VecSet::new(),
         };
         while let Some(sample) = learner.samples.texts.pop_front() {
             if let Ok(given) = Node::parse(&sample)
@@ -76,6 +74,7 @@ impl Shapes {
                     path: "value".into(),
                     place: Place::default(),
                     siblings: &VecSet::new(),
+                    field: Field::default(),
                 });
             }
         }
@@ -154,6 +153,24 @@ struct Rewritten<'a> {
     place: Place,
     /// The fields of the nearest untraced object around the value, which tell `untagged` variants apart.
     siblings: &'a VecSet<String>,
+    field: Field,
+}
+
+/// Where a value lies in the nearest object around it.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Field {
+    name: String,
+    /// The number of lists and maps between the field and the value.
+    nesting: usize,
+}
+
+impl Field {
+    fn item(&self) -> Self {
+        Self {
+            name: self.name.clone(),
+            nesting: self.nesting + 1,
+        }
+    }
 }
 
 struct Learner {
@@ -162,6 +179,8 @@ struct Learner {
     rewrite: Rewrite,
     /// The paths and siblings of the values for which further samples were sought.
     filled: VecSet<(String, VecSet<String>)>,
+    /// The same without the way that leads to each field, so that a recursive type has only so many of them.
+    visited: VecSet<(Field, VecSet<String>)>,
 }
 
 impl Learner {
@@ -171,22 +190,24 @@ impl Learner {
     fn learn(&mut self, value: &Rewritten<'_>) {
         let Rewritten { path, place, .. } = value;
         let is_empty = value.given.is_none_or(|given| given.text == "null");
-        self.fill(value, path.clone(), place, is_empty);
+        if let Some(visit) = self.visit(value, path.clone(), value.field.clone()) {
+            self.samples.fill(place, is_empty, visit, self.rewrite);
+        }
         let given = value.given.map(|given| &given.content);
         match (given, &value.written.content) {
             (Some(Content::Object(_)), Content::Object(written)) if written.is_empty() => {
-                self.fill(
-                    value,
-                    format!("{path}.{MAP_KEY}"),
-                    &place.member(MAP_KEY),
-                    true,
-                );
+                if let Some(visit) = self.visit(value, format!("{path}.*"), value.field.item()) {
+                    self.samples.fill_map(place, visit, self.rewrite);
+                }
             }
             (Some(Content::Object(given)), Content::Object(written)) => {
                 self.learn_object(value, given, written);
             }
             (Some(Content::Array(..)), Content::Array(written, _)) if written.is_empty() => {
-                self.fill(value, format!("{path}[0]"), &place.inside("[", "]"), true);
+                if let Some(visit) = self.visit(value, format!("{path}[0]"), value.field.item()) {
+                    let item = place.inside("[", "]");
+                    self.samples.fill(&item, true, visit, self.rewrite);
+                }
             }
             (Some(Content::Array(given, _)), Content::Array(written, _)) => {
                 self.learn_array(value, given, written);
@@ -195,11 +216,25 @@ impl Learner {
         }
     }
 
-    /// Seeks further samples for a place in an untraced value, once.
-    fn fill(&mut self, value: &Rewritten<'_>, path: String, place: &Place, is_empty: bool) {
-        if value.traced.is_none() && self.filled.insert((path, value.siblings.clone())) {
-            self.samples.fill(place, is_empty, self.rewrite);
+    /// Decides whether to seek further samples for a place in `value`. Each untraced path gets one search.
+    fn visit(&mut self, value: &Rewritten<'_>, path: String, field: Field) -> Option<Visit> {
+        if value.traced.is_some() {
+            return None;
         }
+        self.visit_any(value, path, field)
+    }
+
+    fn visit_any(&mut self, value: &Rewritten<'_>, path: String, field: Field) -> Option<Visit> {
+        if !self.filled.insert((path, value.siblings.clone())) {
+            return None;
+        }
+        let visit = match self.visited.insert((field, value.siblings.clone())) {
+            true => Visit::First,
+            false => Visit::Repeated,
+        };
+        self.samples
+            .may_search(&value.place, visit)
+            .then_some(visit)
     }
 
     fn learn_array(&mut self, value: &Rewritten<'_>, given: &[Node<'_>], written: &[Node<'_>]) {
@@ -219,6 +254,7 @@ impl Learner {
                 path: format!("{}[{index}]", value.path),
                 place: value.place.inside(&before, &after),
                 siblings: value.siblings,
+                field: value.field.item(),
             });
         }
     }
@@ -256,6 +292,10 @@ impl Learner {
                 path: format!("{path}.{key}"),
                 place: value.place.inside(&before, "}"),
                 siblings: &fields,
+                field: Field {
+                    name: key.to_string(),
+                    nesting: 0,
+                },
             });
         }
     }
@@ -270,12 +310,11 @@ impl Learner {
         for (key, written) in written {
             if member(given, key).is_some_and(|given| given.text == r#""""#)
                 && is_name(written)
-                && self
-                    .filled
-                    .insert((format!("{}[{key}]", value.path), value.siblings.clone()))
+                && let path = format!("{}[{key}]", value.path)
+                && let Some(visit) = self.visit_any(value, path, value.field.item())
             {
                 self.samples
-                    .number_variants(&value.place, key, self.rewrite);
+                    .number_variants(&value.place, key, visit, self.rewrite);
             }
         }
     }

@@ -8,6 +8,7 @@ use serde::{
     de::{self, DeserializeOwned},
 };
 use serde_json::{Value, json};
+use uuid::Uuid;
 
 use super::Outline;
 use crate::{
@@ -89,6 +90,17 @@ types! {
     enum OpenPrepended { Noted(Note), Fill(Memo), #[serde(other)] Unknown }
     #[serde(tag = "type")]
     enum OpenFill { Fill(Memo), #[serde(other)] Unknown }
+    #[serde(tag = "type")]
+    enum OpenBlocked<F> { A(Blocked), B(Blocked), Ping, C(Blocked), D(Blocked), Fill(F), #[serde(other)] Unknown }
+    #[serde(untagged)]
+    enum LooseBlocked<F> { A(Blocked), B(BlockedRenamed), Fill(Flattened<F>) }
+    #[serde(tag = "type")]
+    enum BesideBranches<F> { Tree { tree: Branches<Qty> }, Fill { a: Option<Deep<F>> } }
+    struct Deep<F> { b: Option<Vec<Vec<Vec<Vec<Deeper<F>>>>>> }
+    struct Deeper<F> { c: Option<Vec<Vec<Vec<Vec<Deepest<F>>>>>> }
+    struct Deepest<F> { d: Option<Vec<Vec<Vec<Vec<Vec<F>>>>>> }
+    #[derive(PartialEq, Eq, PartialOrd, Ord)]
+    enum Venue { North, South }
     struct Limits<const KEY: u8> { #[serde(default = "limits::<KEY>")] limits: BTreeMap<u8, u8> }
     struct Typed { r#type: String }
     struct Hidden { #[serde(rename(serialize = "size"), default)] qty: u64, price: Value }
@@ -107,7 +119,7 @@ types! {
         id: Id,
         at: DateTime<Utc>,
         levels: Vec<(Value, u64)>,
-        by_id: BTreeMap<uuid::Uuid, i128>,
+        by_id: BTreeMap<Uuid, i128>,
         digest: [u8; 32],
         term: Option<Term>,
         adjacent: Adjacent,
@@ -371,6 +383,23 @@ fn renamed_field_in_an_untraced_part_is_rejected() {
     check::<Held<Loose<Memo>>, Held<Loose<Note>>>("value.body.body", memo);
     check::<Body<LooseFirst<Memo>>, Body<LooseFirst<Note>>>(&body(""), memo);
     check::<Body<Option<Loose<Memo>>>, Body<Option<Loose<Note>>>>(&body(".body"), memo);
+
+    // A variant without a sample hides no other variant.
+    check::<OpenBlocked<Memo>, OpenBlocked<Note>>("value[type=Fill]", memo);
+    check::<LooseBlocked<Memo>, LooseBlocked<Note>>("value", memo);
+    check::<Held<LooseBlocked<Memo>>, Held<LooseBlocked<Note>>>("value.body", memo);
+    check::<Body<LooseBlocked<Memo>>, Body<LooseBlocked<Note>>>(&body(""), memo);
+    type Loosened<T> = Body<Option<Held<LooseBlocked<T>>>>;
+    check::<Loosened<Memo>, Loosened<Note>>(&body(".body"), memo);
+
+    type Keyed<K, V> = Body<BTreeMap<K, V>>;
+    check::<Keyed<Venue, Memo>, Keyed<Venue, Note>>(&body(".North"), memo);
+    let by_uuid = body(&format!(".{}", Uuid::nil()));
+    check::<Keyed<Uuid, Memo>, Keyed<Uuid, Note>>(&by_uuid, memo);
+
+    // The recursive variant would take any number of guesses before the search gets this deep.
+    let deep = "value[type=Fill].a.b[0][0][0][0].c[0][0][0][0].d[0][0][0][0][0]";
+    check::<BesideBranches<Memo>, BesideBranches<Note>>(deep, memo);
 }
 
 #[test]

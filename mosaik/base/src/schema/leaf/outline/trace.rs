@@ -9,14 +9,13 @@
 //! outline claims less.
 
 use std::{
-    cell::Cell,
     iter,
     sync::{Arc, Mutex},
 };
 
 use super::{
     model::{Cursor, Members, Outline, Owner},
-    samples::{MAX_GUESSES, Place, Samples, wanted_by},
+    samples::{MAX_DEPTH, MAX_GUESSES, Place, Samples, Trail, UNKNOWN, map_keys, search_variants},
     shapes::Shapes,
 };
 use crate::{
@@ -38,14 +37,8 @@ use crate::{
 
 /// A value that the source rejects for every request. A type that accepts it must be hiding errors.
 const PROBE: &str = "1e999";
-/// A name that no field and no variant has.
-const UNKNOWN: &str = "\0";
-/// Values that are nested more deeply count as opaque.
-const MAX_DEPTH: usize = 32;
 /// Once the table has this many types, further values count as opaque.
 const MAX_TYPES: usize = 4096;
-/// The most texts that one trace tries for the variants in all its opaque parts. Later variants then get no sample.
-const MAX_VARIANT_GUESSES: usize = 16 * 1024;
 /// The longest sample, in bytes. Samples could otherwise double at each level of nesting.
 const MAX_SAMPLE: usize = 16 * 1024;
 
@@ -153,7 +146,6 @@ fn trace(read: &dyn Fn(&mut dyn Source<'_>)) -> (Outline, Samples) {
         decimals: VecSet::new(),
         named: VecMap::new(),
         opaque_variants: VecSet::new(),
-        variant_guesses: Cell::new(MAX_VARIANT_GUESSES),
     };
     let root = tracer.part(&Place::default());
     let outline = Outline {
@@ -189,8 +181,6 @@ struct Tracer<'a> {
     /// The named types so far, with at most one sample each.
     named: VecMap<Key, Part>,
     opaque_variants: VecSet<&'static str>,
-    /// The rest of [`MAX_VARIANT_GUESSES`].
-    variant_guesses: Cell<usize>,
 }
 
 impl Tracer<'_> {
@@ -356,10 +346,8 @@ impl Tracer<'_> {
             Some(Wanted::Variant(names)) => names,
             _ => &[],
         };
-        let scalars = self.scalars.iter().map(|json| json.trim_matches('"'));
-        let keys = variants.iter().copied().chain(scalars).chain(["true"]);
-        let is_accepted = |key: &String| self.observe(&place.member(key), PROBE).is_reached();
-        let key = keys.map(String::from).find(is_accepted)?;
+        let is_accepted = |key: &&str| self.observe(&place.member(key), PROBE).is_reached();
+        let key = String::from(map_keys(variants, &self.scalars).find(is_accepted)?);
 
         let value = self.part(&place.member(&key));
         let filled = value.samples.iter().map(|json| object(&[(&key, json)]));
@@ -495,29 +483,32 @@ impl Tracer<'_> {
 
     /// Searches for any text that the type accepts at `place`. Inside an option, `null` would not reach the content.
     fn guess(&self, place: &Place, may_be_null: bool) -> Option<String> {
-        let read = |json: &str| self.outcome(place, json, may_be_null);
-        let scalar = || self.scalars.iter().find(|json| read(json).is_ok());
-        guess::search(&read, MAX_GUESSES).or_else(|| scalar().cloned())
+        let searched = Trail::find_map(|trail| {
+            let read = |json: &str| self.outcome(place, json, may_be_null, trail);
+            guess::search(&read, MAX_GUESSES)
+        });
+        let is_accepted = |json: &&String| self.observe(place, json).is_accepted();
+        searched.or_else(|| self.scalars.iter().find(is_accepted).cloned())
     }
 
     /// Like [`guess`](Self::guess), with one more text for each further variant of each enum that the search meets.
     fn guess_variants(&mut self, place: &Place) -> Vec<String> {
         let mut samples = Vec::from_iter(self.guess(place, false));
-        let read = |json: &str| self.outcome(place, json, false);
-        let found = guess::search_variants(&read, MAX_GUESSES, &self.variant_guesses);
+        let read = |json: &str, trail: &Trail| self.outcome(place, json, false, trail);
+        let found = search_variants(&read, None);
         self.opaque_variants.extend(found.variants);
-        samples.extend(found.simplest.into_iter().chain(found.texts));
+        samples.extend(found.texts);
         samples
     }
 
-    fn outcome(&self, place: &Place, json: &str, may_be_null: bool) -> Outcome {
+    fn outcome(&self, place: &Place, json: &str, may_be_null: bool, trail: &Trail) -> Outcome {
         if json == "null" && !may_be_null {
             return Err(None);
         }
         let (observed, errors) = Rejections::during(|| self.observe(place, json));
         match observed.outcome {
-            // An `untagged` enum hides the errors of its variants, so the search follows its first variant.
-            Some(Err(None)) => Err(wanted_by(&errors, 0)),
+            // An `untagged` enum hides the errors of its variants, so the search follows one of them.
+            Some(Err(None)) => Err(trail.wanted_by(&errors, 0)),
             outcome => outcome.unwrap_or(Err(None)),
         }
     }
