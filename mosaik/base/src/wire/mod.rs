@@ -118,6 +118,7 @@ pub fn encode_frame_onto<T: Serialize + ?Sized>(
 }
 
 /// Parses a frame header. Returns the frame's length, or `None` for the end marker.
+#[inline]
 pub fn frame_len(header: [u8; HEADER_LEN], limit: usize) -> Result<Option<usize>, DecodeError> {
     match u32::from_le_bytes(header) as usize {
         0 => Ok(None),

@@ -117,6 +117,7 @@ pub(crate) struct BatchedCall {
 impl Future for BatchedCall {
     type Output = BatchResult;
 
+    #[inline]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<BatchResult> {
         let joined = ready!(self.results.poll_unpin(cx));
         Poll::Ready(joined.unwrap_or(BatchResult::Ended))

@@ -499,6 +499,7 @@ impl LocalGroup {
     }
 
     /// Allows local reads. A call can succeed before the driver has published the status, so calls report here too.
+    #[inline]
     pub fn note_loaded(&self) {
         if !self.is_loaded() {
             self.status

@@ -16,6 +16,7 @@ pub(super) fn append(why: &str, outputs: &mut Vec<u8>) {
 }
 
 /// Returns the reason behind the outputs, if there is one.
+#[inline]
 pub fn find(outputs: &[u8]) -> Option<&str> {
     let (rest, len) = outputs.strip_suffix(&MARK)?.split_last_chunk()?;
     let start = rest.len().checked_sub(u16::from_le_bytes(*len).into())?;
