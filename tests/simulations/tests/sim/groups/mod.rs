@@ -10,6 +10,7 @@ pub(crate) mod differences;
 mod distance;
 mod elections;
 mod export;
+mod failover;
 mod faults;
 mod follow;
 mod forgotten;
