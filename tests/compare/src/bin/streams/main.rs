@@ -9,6 +9,7 @@
 //! or reordered datum fails the run. The systems take turns, and the table shows medians.
 
 mod child;
+#[path = "../common/cpu.rs"]
 mod cpu;
 mod datum;
 #[path = "../common/endpoint.rs"]

@@ -8,6 +8,8 @@
 //! A missing broker is left out. All processes run in
 //! namespaces of their own (`unshare`), so they reach only each other, and none outlives the run.
 
+#[path = "../common/bare/mod.rs"]
+mod bare;
 #[path = "../common/endpoint.rs"]
 mod endpoint;
 #[path = "../common/isolation.rs"]
@@ -27,7 +29,7 @@ use std::{env, path::Path};
 use crate::{
     isolation::{ISOLATED, isolate},
     plan::Plan,
-    systems::{bare, mosaik},
+    systems::mosaik,
     table::Table,
 };
 
@@ -39,8 +41,8 @@ async fn main() -> anyhow::Result<()> {
         [role, dir, name] if many::ROLES.contains(&role.as_str()) => {
             many::serve(role, Path::new(dir), name).await
         }
-        [role, dir, addr] if role == bare::server::ROLE => {
-            bare::server::serve(Path::new(dir), addr.parse()?).await
+        [role, dir, addr] if role == systems::bare::ROLE => {
+            systems::bare::serve(Path::new(dir), addr.parse()?).await
         }
         // On the main thread, every wake-up would cost an additional thread switch.
         [role, args @ ..] if role == ISOLATED => tokio::spawn(compare(Plan::parse(args)?)).await?,

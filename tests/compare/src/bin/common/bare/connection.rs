@@ -19,10 +19,12 @@ use crate::endpoint::{CERTIFICATE, KEY, provider};
 
 /// The most bytes of one read. rustls itself reads 4 KiB at a time.
 const BUFFER: usize = 128 * 1024;
+/// The bytes of one command to a group.
+const COMMAND: [u8; 100] = [7; 100];
 
-pub(super) type Connection = TlsStream<BufReader<TcpStream>>;
+pub(crate) type Connection = TlsStream<BufReader<TcpStream>>;
 
-pub(super) async fn connect(dir: &Path, addr: SocketAddr) -> anyhow::Result<Connection> {
+pub(crate) async fn connect(dir: &Path, addr: SocketAddr) -> anyhow::Result<Connection> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(dir.join(CERTIFICATE))?)?;
     let config = ClientConfig::builder_with_provider(provider())
@@ -52,7 +54,14 @@ fn buffered(socket: TcpStream) -> io::Result<BufReader<TcpStream>> {
     Ok(BufReader::with_capacity(BUFFER, socket))
 }
 
-pub(super) async fn write_batch(
+/// Sends one command, and waits until a majority has synced it.
+pub(crate) async fn command(connection: &mut Connection) -> io::Result<()> {
+    write_batch(connection, &COMMAND).await?;
+    connection.read_u8().await?;
+    Ok(())
+}
+
+pub(crate) async fn write_batch(
     to: &mut (impl AsyncWrite + Unpin),
     batch: &[u8],
 ) -> io::Result<()> {

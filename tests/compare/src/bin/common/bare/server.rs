@@ -17,13 +17,7 @@ use tokio::{
     task::{JoinSet, spawn_blocking},
 };
 
-use super::{
-    PORTS,
-    connection::{Connection, accept, acknowledge, connect, read_batch, write_batch},
-};
-
-/// The first argument of a server's process.
-pub(crate) const ROLE: &str = "--bare";
+use super::connection::{Connection, accept, acknowledge, connect, read_batch, write_batch};
 
 /// The log is a ring of this size, and is written before the run. So its syncs allocate no blocks.
 const LOG_BYTES: u64 = 16 << 20;
@@ -32,15 +26,17 @@ const BYTES_PER_SYNC: usize = 512 << 10;
 /// The most batches by which a replica or its segments may lag.
 const BACKLOG: usize = 32;
 
-/// Runs until the process is killed. Prints a line once the server listens.
-pub(crate) async fn serve(dir: &Path, addr: SocketAddr) -> anyhow::Result<()> {
-    let listener = TcpListener::bind(addr).await?;
-    println!();
+/// Runs until a connection closes. The leader is given the addresses of its followers, and a follower is given none.
+pub(crate) async fn serve(
+    dir: &Path,
+    listener: TcpListener,
+    followers: &[SocketAddr],
+) -> anyhow::Result<()> {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
             accepted = listener.accept() => {
-                connections.spawn(replicate(dir.to_owned(), addr, accepted?.0));
+                connections.spawn(replicate(dir.to_owned(), followers.to_vec(), accepted?.0));
             }
             Some(ended) = connections.join_next() => if let Err(error) = ended? {
                 // The servers are killed one after another.
@@ -54,20 +50,22 @@ pub(crate) async fn serve(dir: &Path, addr: SocketAddr) -> anyhow::Result<()> {
 }
 
 /// Stores the batches of one connection, and acknowledges each once a majority has it.
-async fn replicate(dir: PathBuf, addr: SocketAddr, socket: TcpStream) -> anyhow::Result<()> {
+async fn replicate(
+    dir: PathBuf,
+    follower_addrs: Vec<SocketAddr>,
+    socket: TcpStream,
+) -> anyhow::Result<()> {
     let (mut reader, mut writer) = tokio::io::split(accept(&dir, socket).await?);
     // Replica 0 is the own log. A follower has no other replica.
     let (stored, mut reports) = mpsc::unbounded_channel();
     let (own, batches) = mpsc::channel(BACKLOG);
     let mut replicas = vec![own];
     let mut followers = Vec::new();
-    if addr.port() == PORTS[0] {
-        for port in &PORTS[1..] {
-            let follower = connect(&dir, SocketAddr::new(addr.ip(), *port)).await?;
-            let (sender, batches) = mpsc::channel(BACKLOG);
-            followers.push(forward(follower, batches, replicas.len(), stored.clone()));
-            replicas.push(sender);
-        }
+    for addr in follower_addrs {
+        let follower = connect(&dir, addr).await?;
+        let (sender, batches) = mpsc::channel(BACKLOG);
+        followers.push(forward(follower, batches, replicas.len(), stored.clone()));
+        replicas.push(sender);
     }
     let log = tempfile::tempfile_in(&dir)?;
     log.write_all_at(&vec![1; LOG_BYTES as usize], 0)?;

@@ -1,10 +1,4 @@
-//! The floor that the machine sets: three servers that only move and sync the same bytes as a durable topic.
-//!
-//! A batch goes to the first server, and from there to the two others. Each server syncs the batch in its log, and writes it to a
-//! segment later. The batch is acknowledged once two logs have it. There are no elections, no checksums and no readers.
-
-mod connection;
-pub(crate) mod server;
+//! The bare program, which only moves and syncs the same bytes as a durable topic.
 
 use std::{net::SocketAddr, path::Path, pin::pin, process::Stdio, sync::Arc};
 
@@ -13,21 +7,34 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream};
 use tokio::{
     io::AsyncReadExt as _,
+    net::TcpListener,
     process::{Child, Command},
     sync::Mutex,
 };
 
-use self::connection::{Connection, connect, write_batch};
 use crate::{
+    bare::{
+        connection::{Connection, command, connect, write_batch},
+        server,
+    },
     endpoint,
     load::{Cluster, Datums, IN_FLIGHT, Shared},
 };
 
+/// The first argument of a server's process.
+pub(crate) const ROLE: &str = "--bare";
 /// The ports of the leader and of its followers.
 const PORTS: [u16; 3] = [14201, 14202, 14203];
 const BATCH_DATUMS: usize = 1000;
-/// A command of the other group.
-const COMMAND: [u8; 100] = [7; 100];
+
+/// Runs a server until it is killed. Prints a line once the server listens.
+pub(crate) async fn serve(dir: &Path, addr: SocketAddr) -> anyhow::Result<()> {
+    let listener = TcpListener::bind(addr).await?;
+    println!();
+    let [leader, followers @ ..] = PORTS.map(|port| SocketAddr::new(addr.ip(), port));
+    let followers: &[SocketAddr] = if addr == leader { &followers } else { &[] };
+    server::serve(dir, listener, followers).await
+}
 
 pub(crate) struct Bare {
     servers: Vec<Child>,
@@ -42,7 +49,7 @@ impl Bare {
         let mut servers = Vec::new();
         for port in PORTS {
             let mut server = Command::new(std::env::current_exe()?)
-                .arg(server::ROLE)
+                .arg(ROLE)
                 .arg(dir)
                 .arg(SocketAddr::new(ip, port).to_string())
                 .stdout(Stdio::piped())
@@ -102,8 +109,6 @@ impl Shared for Bare {
 
     async fn command(&self) -> anyhow::Result<()> {
         let mut group = self.other_group.lock().await;
-        write_batch(&mut *group, &COMMAND).await?;
-        group.read_u8().await?;
-        Ok(())
+        Ok(command(&mut group).await?)
     }
 }
