@@ -1,4 +1,4 @@
-//! The child process: an embedded member, a client of mosaik, or the client of an etcd server that it starts.
+//! The child process: a member, a client, or the client of an etcd server that it starts.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,21 +8,18 @@ use tokio::{
     io::{AsyncBufReadExt as _, BufReader},
     sync::mpsc,
     task::JoinSet,
-    time::{Instant, MissedTickBehavior, interval, sleep},
+    time::{Instant, MissedTickBehavior, interval},
 };
 
 use crate::{
     measure::{self, Load},
     peers::{self, Member, System},
-    seat::{CLIENT, Seat},
+    retry::{DEADLINE, retry},
+    seat::{CLIENT, Hosted, Seat},
 };
 
 /// The first argument of a child. The second is its `Seat` as JSON.
 pub(crate) const CHILD: &str = "--child";
-/// Far above what any step takes, even on a busy machine.
-pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
-/// Delay before a failed read is retried during startup.
-const RETRY: Duration = Duration::from_millis(5);
 /// Interval between the writes that probe for a new leader.
 const PROBE: Duration = Duration::from_millis(5);
 
@@ -42,6 +39,8 @@ pub(crate) enum Request {
     Balance,
     /// Asks whether this member is the leader.
     Leads,
+    /// Asks whether this member has quiesced.
+    Quiesced,
     /// Starts writes periodically, without waiting for earlier writes, until one is acknowledged.
     Probe,
 }
@@ -49,7 +48,7 @@ pub(crate) enum Request {
 /// A reply to the parent, one per line.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Reply {
-    /// The first reply, sent as soon as reads succeed.
+    /// The first reply, sent as soon as the process is ready.
     Online {
         /// The member's process id.
         process: u32,
@@ -58,6 +57,7 @@ pub(crate) enum Reply {
     Load(Load),
     Balance(u64),
     Leads(bool),
+    Quiesced(bool),
     /// The reply to `Probe`.
     Acknowledged {
         /// The number of writes started. At least one was acknowledged.
@@ -97,11 +97,18 @@ async fn serve(args: &[String], inbox: mpsc::Receiver<Request>) -> anyhow::Resul
     };
     let seat: Seat = serde_json::from_str(seat)?;
     match seat.system {
-        System::Mosaik | System::InMemory if seat.number == CLIENT => {
-            answer(peers::MosaikClient::start(&seat).await?, inbox).await
+        System::Mosaik | System::InMemory => Box::pin(serve_mosaik(&seat, inbox)).await,
+        #[cfg(feature = "bare")]
+        System::Bare if seat.number == CLIENT => {
+            answer_requests(peers::BareClient::start(&seat).await?, inbox).await
         }
-        System::Mosaik | System::InMemory => {
-            answer(peers::Mosaik::start(&seat).await?, inbox).await
+        #[cfg(feature = "bare")]
+        System::Bare => {
+            let serving = peers::listen_bare(&seat).await?;
+            tokio::select! {
+                ended = serving => ended,
+                ended = stand_by(inbox) => ended,
+            }
         }
         #[cfg(feature = "etcd")]
         System::Etcd => {
@@ -110,14 +117,56 @@ async fn serve(args: &[String], inbox: mpsc::Receiver<Request>) -> anyhow::Resul
         }
         #[cfg(feature = "hiqlite")]
         System::Hiqlite => answer(peers::Hiqlite::start(&seat).await?, inbox).await,
-        #[cfg(not(all(feature = "etcd", feature = "hiqlite")))]
+        #[cfg(not(all(feature = "bare", feature = "etcd", feature = "hiqlite")))]
         other => anyhow::bail!("{} is not built in", other.name()),
     }
 }
 
-async fn answer(member: impl Member, mut inbox: mpsc::Receiver<Request>) -> anyhow::Result<()> {
+async fn serve_mosaik(seat: &Seat, inbox: mpsc::Receiver<Request>) -> anyhow::Result<()> {
+    let is_client = seat.number == CLIENT;
+    match seat.hosted {
+        Hosted::OneGroup if is_client => {
+            answer(peers::MosaikClient::start(seat).await?, inbox).await
+        }
+        Hosted::OneGroup => answer(peers::Mosaik::start(seat).await?, inbox).await,
+        Hosted::Keys(keys) if is_client => {
+            let network = peers::start_node(seat).await?;
+            answer(peers::Shards::create(&network, keys).await?, inbox).await
+        }
+        Hosted::Keys(_) => {
+            let network = peers::start_node(seat).await?;
+            peers::host_keys(&network).await?;
+            stand_by(inbox).await
+        }
+        Hosted::Nothing => {
+            let _network = peers::start_node(seat).await?;
+            stand_by(inbox).await
+        }
+    }
+}
+
+/// Reports that this process is online, and then waits. Such a process makes no calls of its own.
+async fn stand_by(mut inbox: mpsc::Receiver<Request>) -> anyhow::Result<()> {
+    send_reply(&Reply::Online {
+        process: std::process::id(),
+    })?;
+    match inbox.recv().await {
+        Some(request) => anyhow::bail!("this process has no callers for {request:?}"),
+        None => Ok(()),
+    }
+}
+
+/// Waits until reads succeed, and then answers the parent's requests.
+async fn answer(member: impl Member, inbox: mpsc::Receiver<Request>) -> anyhow::Result<()> {
+    retry(|| member.read()).await.context("not online")?;
+    answer_requests(member, inbox).await
+}
+
+async fn answer_requests(
+    member: impl Member,
+    mut inbox: mpsc::Receiver<Request>,
+) -> anyhow::Result<()> {
     let member = Arc::new(member);
-    online(&*member).await?;
     send_reply(&Reply::Online {
         process: member.process(),
     })?;
@@ -128,25 +177,13 @@ async fn answer(member: impl Member, mut inbox: mpsc::Receiver<Request>) -> anyh
     Ok(())
 }
 
-/// Waits until reads are answered.
-async fn online(member: &impl Member) -> anyhow::Result<()> {
-    let deadline = Instant::now() + DEADLINE;
-    loop {
-        match member.read().await {
-            Ok(_) => return Ok(()),
-            Err(error) if Instant::now() > deadline => return Err(error.context("not online")),
-            Err(_) => sleep(RETRY).await,
-        }
-    }
-}
-
 async fn handle<M: Member>(member: &Arc<M>, request: Request) -> anyhow::Result<Reply> {
     let here = member.clone();
     Ok(match request {
         Request::Write { callers, span } => {
-            let write = move || {
+            let write = move |caller: usize| {
                 let here = here.clone();
-                async move { here.write().await }
+                async move { here.write(caller).await }
             };
             Reply::Load(measure::load(callers, span, write).await?)
         }
@@ -155,7 +192,7 @@ async fn handle<M: Member>(member: &Arc<M>, request: Request) -> anyhow::Result<
             span,
             expected,
         } => {
-            let read = move || {
+            let read = move |_: usize| {
                 let here = here.clone();
                 async move {
                     let balance = here.read().await?;
@@ -167,6 +204,7 @@ async fn handle<M: Member>(member: &Arc<M>, request: Request) -> anyhow::Result<
         }
         Request::Balance => Reply::Balance(member.read().await?),
         Request::Leads => Reply::Leads(member.leads().await?),
+        Request::Quiesced => Reply::Quiesced(member.is_quiesced()),
         Request::Probe => Reply::Acknowledged {
             begun: probe(member).await?,
         },
@@ -196,7 +234,7 @@ async fn probe<M: Member>(member: &Arc<M>) -> anyhow::Result<u64> {
             },
             _ = ticks.tick() => {
                 let member = member.clone();
-                calls.spawn(async move { member.write().await });
+                calls.spawn(async move { member.write(0).await });
                 begun += 1;
             }
         }

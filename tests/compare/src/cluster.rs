@@ -13,20 +13,23 @@ use tempfile::TempDir;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines},
     process::{Child, ChildStdin, ChildStdout, Command},
-    time::timeout,
+    time::{sleep, timeout},
 };
 
 use crate::{
-    child::{CHILD, DEADLINE, Reply, Request},
+    child::{CHILD, Reply, Request},
     measure::Load,
     peers::System,
     process::{self, Memory},
-    seat::{CLIENT, MEMBERS, Seat},
+    retry::DEADLINE,
+    seat::{CLIENT, Hosted, MEMBERS, Seat},
 };
 
 /// How long to wait for a child to exit after its input is closed.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// How often to ask whether a member has quiesced.
+const QUIESCE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A running cluster. Dropping it ends its processes and removes its files.
 pub(crate) struct Cluster {
@@ -40,11 +43,11 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts all members and waits until each answers reads.
-    pub(crate) async fn start(system: System) -> anyhow::Result<Self> {
+    /// Starts all members and waits until each is ready.
+    pub(crate) async fn start(system: System, hosted: Hosted) -> anyhow::Result<Self> {
         let dir = TempDir::new()?;
         let path: &Path = dir.path();
-        let seats = Seat::all(system, path.to_owned())?;
+        let seats = Seat::all(system, hosted, path.to_owned())?;
         let members: Vec<_> = seats.iter().map(Remote::start).collect::<Result<_, _>>()?;
         let mut cluster = Self {
             members,
@@ -61,7 +64,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts a client process of mosaik, which gets the index [`CLIENT`].
+    /// Starts a client process of mosaik or of the bare program, which gets the index [`CLIENT`].
     pub(crate) async fn start_client(&mut self) -> anyhow::Result<()> {
         self.members.push(Remote::start(&self.client_seat)?);
         self.members[CLIENT].online().await
@@ -81,8 +84,25 @@ impl Cluster {
                 return Ok((leader, (leader + 1) % MEMBERS));
             }
             ensure!(Instant::now() < deadline, "these lead: {leaders:?}");
-            tokio::time::sleep(POLL_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Waits until all members of mosaik have quiesced.
+    pub(crate) async fn quiesce(&mut self) -> anyhow::Result<()> {
+        let deadline = Instant::now() + DEADLINE;
+        for member in &mut self.members[..MEMBERS] {
+            while !matches!(member.ask(Request::Quiesced).await?, Reply::Quiesced(true)) {
+                ensure!(Instant::now() < deadline, "the group does not quiesce");
+                sleep(QUIESCE_POLL_INTERVAL).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the process ids of the members, followed by the client's.
+    pub(crate) fn processes(&self) -> Vec<u32> {
+        self.members.iter().map(|member| member.process).collect()
     }
 
     /// Writes through a member.
@@ -145,16 +165,41 @@ impl Cluster {
         Ok(times)
     }
 
+    /// Kills the member `killed` halfway through a load of the client. Returns the time of the longest write.
+    pub(crate) async fn fail_over_under_load(
+        &mut self,
+        killed: usize,
+        callers: usize,
+        span: Duration,
+    ) -> anyhow::Result<Duration> {
+        let id = self.members[killed].process;
+        let started = Instant::now();
+        let kill = async {
+            sleep(span / 2).await;
+            ensure!(started.elapsed() < span, "the load ended before the kill");
+            process::kill(id).await
+        };
+        let (load, ()) = tokio::try_join!(self.write(CLIENT, callers, span), kill)?;
+        self.check_through(CLIENT).await?;
+        Ok(load.longest)
+    }
+
     /// Checks that each member has applied exactly the acknowledged writes.
     pub(crate) async fn check(&mut self) -> anyhow::Result<()> {
-        let acknowledged = self.acknowledged;
-        for member in &mut self.members {
-            let balance = member.balance().await?;
-            ensure!(
-                balance == acknowledged,
-                "the balance is {balance}, {acknowledged} acknowledged"
-            );
+        for member in 0..self.members.len() {
+            self.check_through(member).await?;
         }
+        Ok(())
+    }
+
+    /// Checks that one process reads exactly the acknowledged writes.
+    pub(crate) async fn check_through(&mut self, member: usize) -> anyhow::Result<()> {
+        let acknowledged = self.acknowledged;
+        let balance = self.members[member].balance().await?;
+        ensure!(
+            balance == acknowledged,
+            "the balance is {balance}, {acknowledged} acknowledged"
+        );
         Ok(())
     }
 
@@ -180,7 +225,14 @@ struct Remote {
 
 impl Remote {
     fn start(seat: &Seat) -> anyhow::Result<Self> {
-        let mut child = Command::new(std::env::current_exe()?)
+        let mut command = Command::new(std::env::current_exe()?);
+        // A secret or a data directory in the caller's environment must not reach the nodes.
+        for (name, _) in std::env::vars_os() {
+            if name.as_encoded_bytes().starts_with(b"MOSAIK_") {
+                command.env_remove(name);
+            }
+        }
+        let mut child = command
             .args([CHILD, &serde_json::to_string(seat)?])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

@@ -21,19 +21,24 @@ pub(crate) struct Load {
     pub(crate) p50: Duration,
     /// 99th-percentile latency.
     pub(crate) p99: Duration,
+    /// The latency of the slowest call.
+    pub(crate) longest: Duration,
 }
 
-/// Runs `callers` tasks for `span`. Each task makes sequential calls.
+/// Runs `callers` tasks for `span`. Each task makes sequential calls, and passes its own number to them.
 pub(crate) async fn load<F>(
     callers: usize,
     span: Duration,
-    call: impl Fn() -> F + Clone + Send + 'static,
+    call: impl Fn(usize) -> F + Clone + Send + 'static,
 ) -> anyhow::Result<Load>
 where
     F: Future<Output = anyhow::Result<()>> + Send + 'static,
 {
     let started = Instant::now();
-    let callers = (0..callers).map(|_| tokio::spawn(calls(started + span, call.clone())));
+    let callers = (0..callers).map(|caller| {
+        let call = call.clone();
+        tokio::spawn(calls(started + span, move || call(caller)))
+    });
     let times = try_join_all(callers).await?;
     let took = started.elapsed();
     let times: Vec<_> = times.into_iter().collect::<anyhow::Result<_>>()?;
@@ -43,6 +48,7 @@ where
         rate: times.len() as f64 / took.as_secs_f64(),
         p50: quantile(&mut times, 0.5),
         p99: quantile(&mut times, 0.99),
+        longest: quantile(&mut times, 1.0),
     })
 }
 
@@ -76,7 +82,7 @@ mod tests {
 
     #[tokio::test]
     async fn load_counts_calls_of_all_callers() -> anyhow::Result<()> {
-        let call = || async { Ok(()) };
+        let call = |_: usize| async { Ok(()) };
         let load = load(3, Duration::ZERO, call).await?;
         assert_eq!(load.done, 3);
         Ok(())
@@ -84,7 +90,7 @@ mod tests {
 
     #[tokio::test]
     async fn failed_call_fails_load() {
-        let call = || async { anyhow::bail!("refused") };
+        let call = |_: usize| async { anyhow::bail!("refused") };
         assert!(load(2, Duration::ZERO, call).await.is_err());
     }
 }

@@ -11,18 +11,29 @@ use crate::peers::System;
 
 /// Number of members in a cluster.
 pub(crate) const MEMBERS: usize = 3;
-/// The index of mosaik's client process, which follows those of the members.
+/// The index of the client process, which follows those of the members.
 pub(crate) const CLIENT: usize = MEMBERS;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Seat {
     pub(crate) system: System,
+    pub(crate) hosted: Hosted,
     /// The member's index, starting at 0, or [`CLIENT`].
     pub(crate) number: usize,
     /// The cluster's directory, with a subdirectory for each member.
     pub(crate) dir: PathBuf,
     /// The listen addresses of all members.
     pub(crate) addresses: [Addresses; MEMBERS],
+}
+
+/// What the members host. The other systems always have one group.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum Hosted {
+    OneGroup,
+    /// A keyed group with this number of keys.
+    Keys(u32),
+    /// The nodes only discover each other.
+    Nothing,
 }
 
 /// A member's listen addresses. mosaik needs neither, because its members discover each other.
@@ -34,10 +45,11 @@ pub(crate) struct Addresses {
 
 impl Seat {
     /// Returns the configurations of all members of a cluster in `dir`.
-    pub(crate) fn all(system: System, dir: PathBuf) -> anyhow::Result<Vec<Self>> {
+    pub(crate) fn all(system: System, hosted: Hosted, dir: PathBuf) -> anyhow::Result<Vec<Self>> {
         let addresses = free_addresses()?;
         let seat = |number| Self {
             system,
+            hosted,
             number,
             dir: dir.clone(),
             addresses,
@@ -49,7 +61,7 @@ impl Seat {
         self.dir.join(self.number.to_string())
     }
 
-    #[cfg(any(test, feature = "etcd", feature = "hiqlite"))]
+    #[cfg(any(test, feature = "bare", feature = "etcd", feature = "hiqlite"))]
     pub(crate) fn own_addresses(&self) -> Addresses {
         self.addresses[self.number]
     }
@@ -81,7 +93,7 @@ mod tests {
 
     #[test]
     fn member_ports_are_distinct() -> anyhow::Result<()> {
-        let seats = Seat::all(System::Etcd, "somewhere".into())?;
+        let seats = Seat::all(System::Etcd, Hosted::OneGroup, "somewhere".into())?;
         let addresses = seats.iter().map(Seat::own_addresses);
         let addresses: BTreeSet<_> = addresses
             .flat_map(|own| [own.clients, own.members])

@@ -76,7 +76,7 @@ impl Etcd {
 }
 
 impl Member for Etcd {
-    async fn write(&self) -> anyhow::Result<()> {
+    async fn write(&self, _caller: usize) -> anyhow::Result<()> {
         let amount = AMOUNT.to_be_bytes();
         self.keys.clone().put(ACCOUNT, amount, None).await?;
         Ok(())

@@ -68,7 +68,7 @@ impl Hiqlite {
 }
 
 impl Member for Hiqlite {
-    async fn write(&self) -> anyhow::Result<()> {
+    async fn write(&self, _caller: usize) -> anyhow::Result<()> {
         let mut values = account();
         values.push(Param::Integer(i64::try_from(AMOUNT)?));
         let changed = self.client.execute(PAY_IN, values).await?;

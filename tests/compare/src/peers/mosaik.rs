@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, bail};
-use mosaik::{Builder, Network, groups::Durability};
+use mosaik::{Network, groups::Durability};
 
 use super::{
     Member, System,
     member::{ACCOUNT, AMOUNT},
 };
-use crate::seat::Seat;
+use crate::seat::{CLIENT, Seat};
 
 #[mosaik::group(name = "accounts", founders = 3)]
 #[derive(Default)]
@@ -43,16 +43,12 @@ pub(crate) struct Mosaik {
 
 impl Mosaik {
     pub(crate) async fn start(seat: &Seat) -> anyhow::Result<Self> {
-        let mut builder = node(seat);
         let durable = match seat.system {
             System::Mosaik => Durability::Required,
             System::InMemory => Durability::Volatile,
             other => bail!("{} is not mosaik", other.name()),
         };
-        if durable == Durability::Required {
-            builder = builder.data_dir(seat.own_dir());
-        }
-        let network = builder.build().await.context("no node")?;
+        let network = start_node(seat).await?;
         let group = Accounts::group_builder(&network).durable(durable).join();
         group.when().online().await;
         Ok(Self {
@@ -63,7 +59,7 @@ impl Mosaik {
 }
 
 impl Member for Mosaik {
-    async fn write(&self) -> anyhow::Result<()> {
+    async fn write(&self, _caller: usize) -> anyhow::Result<()> {
         self.accounts.pay_in(ACCOUNT.to_owned(), AMOUNT).await?;
         Ok(())
     }
@@ -74,6 +70,10 @@ impl Member for Mosaik {
 
     async fn leads(&self) -> anyhow::Result<bool> {
         Ok(self.accounts.is_leader())
+    }
+
+    fn is_quiesced(&self) -> bool {
+        self.accounts.explain().to_string().contains("rests")
     }
 }
 
@@ -87,7 +87,7 @@ pub(crate) struct MosaikClient {
 
 impl MosaikClient {
     pub(crate) async fn start(seat: &Seat) -> anyhow::Result<Self> {
-        let network = node(seat).build().await.context("no node")?;
+        let network = start_node(seat).await?;
         Ok(Self {
             accounts: Accounts::connect(&network),
             _network: network,
@@ -96,7 +96,7 @@ impl MosaikClient {
 }
 
 impl Member for MosaikClient {
-    async fn write(&self) -> anyhow::Result<()> {
+    async fn write(&self, _caller: usize) -> anyhow::Result<()> {
         self.accounts.pay_in(ACCOUNT.to_owned(), AMOUNT).await?;
         Ok(())
     }
@@ -110,12 +110,16 @@ impl Member for MosaikClient {
     }
 }
 
-/// Configures a node that finds the others through the cluster's rendezvous directory.
-fn node(seat: &Seat) -> Builder {
-    Network::builder(seat.dir.to_string_lossy().as_ref())
-        .no_env()
-        .one_machine()
+/// Starts a node that finds the others through the cluster's rendezvous directory.
+///
+/// The parent has removed all `MOSAIK_*` variables from the environment.
+pub(crate) async fn start_node(seat: &Seat) -> anyhow::Result<Network> {
+    let mut builder = Network::builder(seat.dir.to_string_lossy().as_ref())
         .offline()
         .bind(([127, 0, 0, 1], 0).into())
-        .rendezvous_dir(seat.dir.join("rendezvous"))
+        .rendezvous_dir(seat.dir.join("rendezvous"));
+    if seat.system == System::Mosaik && seat.number != CLIENT {
+        builder = builder.data_dir(seat.own_dir());
+    }
+    Box::pin(builder.build()).await.context("no node")
 }

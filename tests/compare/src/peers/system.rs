@@ -12,13 +12,21 @@ pub(crate) enum System {
     Etcd,
     /// hiqlite, which syncs before it acknowledges.
     Hiqlite,
+    /// Three servers that only move and sync the bytes of a write.
+    Bare,
     /// A group that keeps its log in memory.
     InMemory,
 }
 
 impl System {
     /// All systems, in the order in which they are measured and printed.
-    pub(crate) const ALL: [Self; 4] = [Self::Mosaik, Self::Etcd, Self::Hiqlite, Self::InMemory];
+    pub(crate) const ALL: [Self; 5] = [
+        Self::Mosaik,
+        Self::Etcd,
+        Self::Hiqlite,
+        Self::Bare,
+        Self::InMemory,
+    ];
 
     /// The name used on the command line and in the table.
     pub(crate) fn name(self) -> &'static str {
@@ -26,6 +34,7 @@ impl System {
             Self::Mosaik => "mosaik",
             Self::Etcd => "etcd",
             Self::Hiqlite => "hiqlite",
+            Self::Bare => "bare",
             Self::InMemory => "in-memory",
         }
     }
@@ -44,6 +53,9 @@ impl System {
                 "updates one row of SQLite, in the callers' processes, `wal_sync` is `Immediate`; does not \
                  encrypt; reads are answered by the leader"
             }
+            Self::Bare => {
+                "only moves 100 bytes over TLS and syncs them; has no elections and no readers"
+            }
             Self::InMemory => {
                 "mosaik without a disk: nothing is synced, so compare it with none of the others"
             }
@@ -54,11 +66,13 @@ impl System {
     pub(crate) fn version(self) -> anyhow::Result<String> {
         match self {
             Self::Mosaik | Self::InMemory => locked("mosaik"),
+            #[cfg(feature = "bare")]
+            Self::Bare => Ok(format!("with rustls {}", locked("rustls")?)),
             #[cfg(feature = "etcd")]
             Self::Etcd => super::etcd::version(),
             #[cfg(feature = "hiqlite")]
             Self::Hiqlite => locked("hiqlite"),
-            #[cfg(not(all(feature = "etcd", feature = "hiqlite")))]
+            #[cfg(not(all(feature = "bare", feature = "etcd", feature = "hiqlite")))]
             other => anyhow::bail!("not built in; build with `--features {}`", other.name()),
         }
     }
