@@ -222,7 +222,7 @@ pub enum Control {
         to: u64,
         message: quiesce::Message,
     },
-    /// A node heartbeat, shared by all quiesced groups.
+    /// A node heartbeat, shared by all quiesced groups that the sender leads. It has no reply.
     Beat,
     /// A ping. Its reply confirms that all earlier messages were received.
     Echo {

@@ -82,6 +82,21 @@ impl Timing {
         }
     }
 
+    /// The interval between the node heartbeats of a quiesced leader: 200 ms on one site.
+    ///
+    /// A stretched lease does not lengthen it, because the followers may have kept their timeouts.
+    pub(crate) fn node_heartbeat(&self) -> Duration {
+        (self.heartbeat * 10 / 3).min(self.election_max * 4 / 5)
+    }
+
+    /// How long a quiesced voter rejects pre-votes after a message from its leader's node: 300 ms on one site.
+    ///
+    /// That covers a node heartbeat that was lost and sent again. With a much longer time, the first campaign after a
+    /// crash could fail because one voter has heard from the leader later than the candidate.
+    pub(crate) fn quiesced_lease(&self) -> Duration {
+        self.election_max.max(self.node_heartbeat() * 3 / 2)
+    }
+
     /// Whether this timing is at least twice as fast as `other`.
     pub(crate) fn is_faster_than(&self, other: &Self) -> bool {
         self.election_max.saturating_mul(2) <= other.election_max
@@ -206,6 +221,27 @@ mod tests {
         assert_eq!(Timing::measured([Duration::MAX / 4]), far(2000));
         for distance in [41, 200, 2000] {
             assert_eq!(far(distance).check(), Ok(()));
+        }
+    }
+
+    #[test]
+    fn node_heartbeat_scales_and_fits_into_lease() {
+        for (heartbeat, election_min, election_max, interval, lease) in [
+            (60, 150, 250, 200, 300),
+            // Stretched timeouts.
+            (60, 600, 1000, 200, 1000),
+            // Distant sites.
+            (300, 900, 1500, 1000, 1500),
+            // The shortest lease that this heartbeat allows.
+            (100, 200, 205, 164, 246),
+        ] {
+            let timing = Timing {
+                heartbeat: ms(heartbeat),
+                election_min: ms(election_min),
+                election_max: ms(election_max),
+            };
+            assert_eq!(timing.node_heartbeat(), ms(interval), "{timing}");
+            assert_eq!(timing.quiesced_lease(), ms(lease), "{timing}");
         }
     }
 

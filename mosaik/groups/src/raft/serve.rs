@@ -158,8 +158,8 @@ impl Server {
         let metrics = metrics.borrow_watched();
         let leader = metrics.current_leader?;
         let last_contact = self.connections.last_contact(leader);
-        let is_leader_alive =
-            last_contact.is_some_and(|at| rt::now().duration_since(at) < self.lease());
+        let lease = self.heartbeat.timing().quiesced_lease();
+        let is_leader_alive = last_contact.is_some_and(|at| at.elapsed() < lease);
         (leader == self.me || is_leader_alive).then(|| CallAnswer::Vote {
             vote: types::vote(&metrics.vote),
             granted: false,

@@ -172,7 +172,7 @@ impl Connection {
     }
 
     /// A counter that changes whenever a packet arrives from the peer, including keep-alives.
-    pub(crate) fn activity(&self) -> u64 {
+    pub fn activity(&self) -> u64 {
         carried!(&self.carrier, c => c.activity())
     }
 

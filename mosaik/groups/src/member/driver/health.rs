@@ -212,8 +212,12 @@ impl Checkup {
         if let Some(absent) = rested_without {
             // A connection that has closed has woken the group just now.
             let session = |member: &MemberId| host.member().peer_session(member);
-            let contact = |member: &MemberId| {
-                session(member).map_or(rt::now(), |session| session.conn.last_contact())
+            let leads = host.leads();
+            let contact = |member: &MemberId| match session(member) {
+                // A quiesced follower's node only acknowledges packets.
+                Some(session) if leads => session.conn.last_packet(),
+                Some(session) => session.conn.last_contact(),
+                None => rt::now(),
             };
             self.monitor
                 .resume(|member| (!absent.contains(member)).then(|| time(contact(member))));

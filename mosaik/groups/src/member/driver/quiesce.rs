@@ -133,7 +133,8 @@ impl Quiescence {
         let outputs = self.quiesce.handle(self.now(), &facts, event);
         let idle_entry = host.shared().task_state.idle_entry.load(Relaxed);
         let is_idle = status.last.is_some_and(|last| last.index == idle_entry);
-        self.count(host.peer_table(), is_idle);
+        let is_routine = self.quiesce.is_routine_wake(&facts);
+        self.count(host.peer_table(), is_idle || is_routine);
         for output in outputs {
             match output {
                 Output::Send(member, message) => send(host, member, message),
@@ -156,7 +157,7 @@ impl Quiescence {
     /// choice, and the protocol then wakes the group.
     fn update_absent(&mut self, host: &Host, status: &Status, node: &Node) {
         let last_contact = |member: &MemberId| {
-            let of_node = host.member().peer_session(member)?.conn.last_contact();
+            let of_node = host.member().peer_session(member)?.conn.last_packet();
             node.last_answer(member).max(Some(of_node))
         };
         if self.quiesce.has_begun() {
@@ -197,10 +198,10 @@ impl Quiescence {
         let led = led.unwrap_or(timing);
         let min = led.election_min;
         let max = led.election_max;
-        let watched = (!watch.show.is_empty()).then(|| NeededHeartbeats {
+        let watched = (!watch.members.is_empty()).then(|| NeededHeartbeats {
             local_member: host.member().clone(),
-            peers: watch.show.iter().map(|member| member.peer).collect(),
-            every: timing.heartbeat,
+            peers: watch.members.iter().map(|member| member.peer).collect(),
+            every: watch.sends.then(|| timing.node_heartbeat()),
             // Match the time that a follower waits before it campaigns: the leader lease plus an
             // election timeout.
             limit: watch

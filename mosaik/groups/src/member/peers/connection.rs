@@ -43,6 +43,7 @@ pub struct PeerConnection {
     tcp: Arc<TcpCarrier>,
     /// When the last control message arrived.
     last_contact: Arc<Mutex<Instant>>,
+    packets: Arc<Mutex<Packets>>,
     pings: PingTracker,
     round_trips: Arc<Mutex<RoundTrips>>,
     /// The groups that the peer's tickets authorize.
@@ -65,6 +66,7 @@ impl PeerConnection {
     ) -> Self {
         Self {
             operator: Arc::new(OperatorProof::new(secret, connection.clone(), &session)),
+            packets: Arc::new(Mutex::new(Packets::new(&connection))),
             connection,
             session,
             control,
@@ -152,6 +154,21 @@ impl PeerConnection {
         *lock(&self.last_contact)
     }
 
+    /// The latest time at which the peer's node is known to have sent anything, even a bare acknowledgement.
+    ///
+    /// QUIC counts packets, but does not tell when they arrived. So a new packet is dated to the previous call, and the
+    /// result is only as fresh as the calls are frequent.
+    pub(crate) fn last_packet(&self) -> Instant {
+        let mut packets = lock(&self.packets);
+        let count = self.connection.activity();
+        if count != packets.count {
+            packets.count = count;
+            packets.last = packets.counted_at;
+        }
+        packets.counted_at = rt::now();
+        packets.last.max(self.last_contact())
+    }
+
     pub(super) fn record_contact(&self) {
         *lock(&self.last_contact) = rt::now();
     }
@@ -219,6 +236,26 @@ impl PeerConnection {
             // `self` owns the sender, so this cannot fail.
             Ok(_) = acked.wait_for(|acked| *acked >= question) => {}
             _ = self.connection.closed() => {}
+        }
+    }
+}
+
+/// The last reading of a connection's count of received packets.
+#[derive(Debug)]
+struct Packets {
+    count: u64,
+    counted_at: Instant,
+    /// A packet has arrived at this time or later.
+    last: Instant,
+}
+
+impl Packets {
+    fn new(connection: &Connection) -> Self {
+        let now = rt::now();
+        Self {
+            count: connection.activity(),
+            counted_at: now,
+            last: now,
         }
     }
 }

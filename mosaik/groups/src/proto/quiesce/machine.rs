@@ -73,7 +73,7 @@ pub(crate) enum Event {
     Received(MemberId, Message),
     /// The group has work to do, or a member has connected or disconnected.
     Activity,
-    /// The node heartbeats of a watched member have stopped.
+    /// The node of a watched member has fallen silent.
     Silent,
 }
 
@@ -98,11 +98,13 @@ pub(crate) struct Timing {
     pub(crate) patience: Duration,
 }
 
-/// The node heartbeats that a member must send and expect.
+/// What a member's node must do in place of Raft's heartbeats.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Watch {
-    /// The members that must receive this node's heartbeats.
-    pub(crate) show: BTreeSet<MemberId>,
+    /// The followers on a leader, and the leader on a follower.
+    pub(crate) members: BTreeSet<MemberId>,
+    /// Whether these members must receive this node's heartbeats. Only a leader sends them.
+    pub(crate) sends: bool,
     /// Whether to wake if one of these members falls silent.
     pub(crate) wake_on_silence: bool,
 }
@@ -112,6 +114,8 @@ pub(crate) struct Watch {
 pub(crate) struct Quiesce {
     timing: Timing,
     state: State,
+    /// The Raft state and the request count of a leader that has woken only because `LONGEST` had passed.
+    expired: Option<(QuiescePoint, u64)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -142,8 +146,11 @@ enum State {
 impl Quiesce {
     /// Starts in the awake state.
     pub(crate) fn new(timing: Timing) -> Self {
-        let state = State::Awake(None);
-        Self { timing, state }
+        Self {
+            timing,
+            state: State::Awake(None),
+            expired: None,
+        }
     }
 
     /// Sets how long the group must be idle before it quiesces.
@@ -165,16 +172,25 @@ impl Quiesce {
         matches!(self.state, State::Asking { .. } | State::Quiesced { .. })
     }
 
+    /// Whether this leader has woken only because its time was up, and nothing has happened since.
+    pub(crate) fn is_routine_wake(&self, facts: &Facts) -> bool {
+        self.expired
+            .is_some_and(|(point, asked)| facts.point() == Some(point) && facts.asked == asked)
+    }
+
     /// The node heartbeats that the current state requires.
     pub(crate) fn watch(&self) -> Watch {
         match &self.state {
             State::Awake(_) | State::Waking { .. } => Watch::default(),
             State::Asking { others, .. } => Watch {
-                show: others.clone(),
+                members: others.clone(),
+                sends: true,
                 wake_on_silence: false,
             },
-            State::Quiesced { with, .. } => Watch {
-                show: with.clone(),
+            State::Quiesced { with, until, .. } => Watch {
+                members: with.clone(),
+                // Only the leader has a time limit.
+                sends: until.is_some(),
                 wake_on_silence: true,
             },
         }
@@ -281,10 +297,12 @@ impl Quiesce {
                     let with = std::mem::take(with);
                     self.wake(with.into_iter().filter(|_| leads), out);
                     self.run(out);
-                } else if leads
-                    && (*with != facts.others || until.is_some_and(|until| now >= until))
-                {
+                } else if leads && *with != facts.others {
                     self.unquiesce(now, facts, true, out);
+                } else if until.is_some_and(|until| now >= until) {
+                    let point = *point;
+                    self.unquiesce(now, facts, true, out);
+                    self.expired = Some((point, facts.asked));
                 }
             }
             State::Waking { until } => {
@@ -341,6 +359,7 @@ impl Quiesce {
         out: &mut Vec<Output>,
     ) {
         out.push(Output::Pause);
+        self.expired = None;
         self.state = State::Quiesced {
             point,
             until: facts.leads().then(|| after(now, LONGEST)),
@@ -351,6 +370,7 @@ impl Quiesce {
 
     /// Wakes this member. If `notify` is true, also wakes the members that it quiesced with.
     fn unquiesce(&mut self, now: u64, facts: &Facts, notify: bool, out: &mut Vec<Output>) {
+        self.expired = None;
         match &mut self.state {
             State::Awake(quiet) => *quiet = None,
             State::Waking { .. } => {}

@@ -2,8 +2,8 @@
 //!
 //! If a leader has been idle for a while and all members hold its whole log, it asks them to
 //! quiesce. Each member pauses its Raft timers and confirms. Once all have confirmed, the leader
-//! pauses its own timers and heartbeats. The nodes then exchange node heartbeats, shared by all
-//! quiesced groups between them. Any event wakes the whole group: new work, a new term, or a member
+//! pauses its own timers and heartbeats. The leader's node then sends node heartbeats, shared by all
+//! quiesced groups that it leads. Any event wakes the whole group: new work, a new term, or a member
 //! that arrives, leaves or falls silent.
 //!
 //! Raft's safety does not depend on timers, so a bug here can only cost time. For liveness, no
@@ -11,8 +11,8 @@
 //!
 //! - A follower quiesces only with the leader of its term, and only at the same last entry.
 //! - A follower stays quiesced only while it receives heartbeats from the leader's node.
-//! - A leader stays quiesced only while it receives node heartbeats from all quiesced members.
-//! - Quiescence ends after `LONGEST` in any case.
+//! - A leader stays quiesced only while the nodes of all quiesced members acknowledge those heartbeats.
+//! - Quiescence ends after `LONGEST` in any case. If nothing has happened, the group soon quiesces again.
 //!
 //! A woken follower resumes its timers only after the leader has had time to send a heartbeat.
 //! Otherwise the follower would campaign against a healthy leader.

@@ -152,9 +152,10 @@ fn idle_group_quiesces() {
     assert_eq!(group.quiesced(), [true; 3]);
     assert_eq!(group.running(), [false; 3]);
     let leader = group.of(1).quiesce.watch();
-    assert!(leader.wake_on_silence && leader.show == [member(2), member(3)].into());
+    assert!(leader.wake_on_silence && leader.members == [member(2), member(3)].into());
     let follower = group.of(2).quiesce.watch();
-    assert!(follower.wake_on_silence && follower.show == [member(1)].into());
+    assert!(follower.wake_on_silence && follower.members == [member(1)].into());
+    assert!(leader.sends && !follower.sends);
 }
 
 #[test]
@@ -221,7 +222,8 @@ fn unresponsive_follower_keeps_group_awake() {
     // The leader keeps running while it waits. Member 2 is already quiesced and watches the leader.
     assert_eq!(group.quiesced(), [false, true, false]);
     assert!(!group.of(1).quiesce.watch().wake_on_silence);
-    assert!(group.of(1).quiesce.watch().show.contains(&member(2)));
+    let watch = group.of(1).quiesce.watch();
+    assert!(watch.sends && watch.members.contains(&member(2)));
     group.pass(PATIENCE);
     group.pass(PATIENCE);
     assert_eq!(group.quiesced(), [false; 3]);
@@ -304,6 +306,27 @@ fn quiescence_ends_after_time_limit() {
     assert_eq!(group.quiesced(), [false; 3]);
     group.pass(PATIENCE);
     assert_eq!(group.running(), [true; 3]);
+}
+
+#[test]
+fn wake_after_time_limit_is_routine_until_something_happens() {
+    let is_routine = |group: &mut Group| {
+        let leader = group.of(1);
+        leader.quiesce.is_routine_wake(&leader.facts)
+    };
+    for happens in [
+        |group: &mut Group| group.of(1).facts.asked += 1,
+        |group: &mut Group| group.of(1).facts.last = Some(entry(8)),
+        |group: &mut Group| group.deliver(1, Event::Activity),
+    ] {
+        let mut group = Group::new(3);
+        group.idle();
+        assert!(!is_routine(&mut group));
+        group.pass(u64::try_from(LONGEST.as_millis()).unwrap());
+        assert!(is_routine(&mut group));
+        happens(&mut group);
+        assert!(!is_routine(&mut group));
+    }
 }
 
 /// The driver would spin on a deadline that the follower does not act on.

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use mosaik::{Group, sim::World};
+use mosaik::{
+    Group,
+    sim::{Conditions, Host, World},
+};
 use mosaik_tests::{Observed, groups::rests, machines::Counter, simulated};
 
 use crate::groups::three_voters::Trio;
@@ -38,6 +41,84 @@ fn idle_group_quiesces_and_wakes_on_request() {
             let took = trio.world.elapsed() - began;
             assert!(took < Duration::from_millis(50), "{took:?}");
             until_quiesced(&trio).await;
+        }
+        assert_eq!(trio.leader(), leader);
+    });
+}
+
+/// The work of three idle nodes in one second.
+#[derive(Debug)]
+struct Cost {
+    packets: f64,
+    wake_ups: f64,
+}
+
+/// Measures two minutes, in which a quiesced group wakes once.
+fn idle_cost(has_group: bool) -> Cost {
+    const SECONDS: u32 = 120;
+    let world = World::new(6);
+    world.run(async {
+        let hosts = world.make_hosts(3);
+        let mut nodes = Vec::new();
+        for host in &hosts {
+            let network = simulated(&world, host).await;
+            let node = host.run(async move {
+                let join = || network.groups().builder::<Counter>("g").founders(3).join();
+                let group = has_group.then(join);
+                (network, group)
+            });
+            nodes.push(node.await.unwrap());
+        }
+        world.sleep(Duration::from_secs(40)).await;
+        let mut groups = nodes.iter().filter_map(|(_, group)| group.as_ref());
+        assert!(groups.all(rests));
+        let total = |count: fn(&Host) -> u64| hosts.iter().map(count).sum::<u64>() as f64;
+        let packets = total(Host::__packets);
+        let wake_ups = total(Host::__wake_ups);
+        world.sleep(Duration::from_secs(SECONDS.into())).await;
+        Cost {
+            // Both ends count a packet.
+            packets: (total(Host::__packets) - packets) / 2.0 / f64::from(SECONDS),
+            wake_ups: (total(Host::__wake_ups) - wake_ups) / f64::from(SECONDS),
+        }
+    })
+}
+
+#[test]
+#[ignore = "long"]
+fn idle_group_adds_only_its_leaders_node_heartbeats() {
+    let without = idle_cost(false);
+    let with = idle_cost(true);
+    println!("without a group: {without:?}, with one: {with:?}");
+    // Each follower gets five heartbeats a second. The rest is for comparing the clocks.
+    assert!(with.packets - without.packets <= 12.0);
+    assert!(with.wake_ups - without.wake_ups <= 45.0);
+}
+
+#[test]
+#[ignore = "heavy"]
+fn quiesced_leader_survives_short_stalls_and_lost_packets() {
+    let trio = Trio::<Counter>::new(7);
+    trio.world.run(async {
+        trio.start();
+        until_quiesced(&trio).await;
+        let leader = trio.leader();
+        // The stalls begin at each phase of the node heartbeat.
+        for phase in (0..200).step_by(20) {
+            trio.world.sleep(Duration::from_millis(1000 + phase)).await;
+            trio.hosts[leader].pause();
+            trio.world.sleep(Duration::from_millis(200)).await;
+            trio.hosts[leader].resume();
+        }
+        trio.world.set_conditions(Conditions {
+            loss: 0.05,
+            ..Conditions::lan()
+        });
+        // Any suspicion would wake the group for five seconds.
+        assert!(trio.all(rests));
+        for _ in 0..30 {
+            trio.world.sleep(Duration::from_secs(1)).await;
+            assert!(trio.all(rests));
         }
         assert_eq!(trio.leader(), leader);
     });
