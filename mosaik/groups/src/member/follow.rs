@@ -177,7 +177,7 @@ pub(crate) async fn serve(
         return Ok(());
     };
     let mut link = Link::<Frame, ()>::resume(halves, wire::MAX_FRAME);
-    let mut status = node.status();
+    let mut facts = node.watch_facts();
     // The members of a superseded charter still answer calls, with an error.
     let offers = |group: &GroupStatus| {
         let is_serving = group.online || group.phase == Phase::Superseded;
@@ -195,7 +195,7 @@ pub(crate) async fn serve(
         if let Some((theirs, seen)) = unverified.zip(seen) {
             match entry_to_compare(replica, theirs, seen).await? {
                 Some(ours) if !can_share_log(ours, theirs) => {
-                    let committed = status.borrow().committed;
+                    let committed = node.status().borrow().committed;
                     return refuse(link, ours, committed.max(Some(ours)) > Some(theirs)).await;
                 }
                 Some(ours) if ours.index >= theirs.index => unverified = None,
@@ -225,7 +225,7 @@ pub(crate) async fn serve(
                 biased;
                 () = replica.progress().wait_for(wanted) => unverified.is_none(),
                 // An error also means that Raft has stopped.
-                _ = status.wait_for(|status| status.stopped.is_some()) => return Ok(()),
+                _ = facts.wait_for(|facts| facts.stopped.is_some()) => return Ok(()),
                 Ok(_) = group.wait_for(|group| offers(group) != offered) => false,
                 () = rt::sleep(TICK) => false,
             };

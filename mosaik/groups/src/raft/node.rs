@@ -42,7 +42,7 @@ use super::{
     power_cut::{self, Caution},
     rewrite,
     serve::Server,
-    status::{self, Role, Status},
+    status::{self, Role, Status, StatusChannels},
     types::{self, Proposal, Reply, Types},
 };
 use crate::{
@@ -142,6 +142,8 @@ pub struct Node {
 struct Inner {
     server: Arc<Server>,
     status: watch::Receiver<Status>,
+    facts: watch::Receiver<Status>,
+    is_steady: watch::Sender<bool>,
     heartbeat: Arc<Heartbeat>,
     pending: Arc<Semaphore>,
     tasks: Tasks,
@@ -166,10 +168,11 @@ where
 }
 
 /// Starts the tasks that publish the status, time heartbeats and elections, and keep the snapshot sound.
-fn spawn_upkeep(server: &Arc<Server>, tasks: &Tasks) -> watch::Receiver<Status> {
-    let (published, status) = watch::channel(Status::default());
+fn spawn_upkeep(server: &Arc<Server>, tasks: &Tasks) -> StatusChannels {
+    let (channels, publishing) = status::start(server.clone());
+    let status = &channels.status;
     let heartbeat = &server.heartbeat;
-    tasks.spawn(status::publish(server.clone(), published));
+    tasks.spawn(publishing);
     let sending = run_heartbeats(server.clone(), status.clone(), heartbeat.clone());
     tasks.spawn(sending);
     let backoff = run_election_backoff(status.clone(), heartbeat.clone());
@@ -184,7 +187,7 @@ fn spawn_upkeep(server: &Arc<Server>, tasks: &Tasks) -> watch::Receiver<Status> 
     if !server.log.is_volatile() {
         tasks.spawn(rewrite::run(server.clone()));
     }
-    status
+    channels
 }
 
 impl Node {
@@ -242,7 +245,11 @@ impl Node {
             contradiction: watch::Sender::new(None),
         });
         let tasks = tasks.child();
-        let status = spawn_upkeep(&server, &tasks);
+        let StatusChannels {
+            status,
+            facts,
+            is_steady,
+        } = spawn_upkeep(&server, &tasks);
         let compaction = Compaction::new(config.limits);
         let compacting = compact::compact(server.clone(), compaction, status.clone(), applied);
         tasks.spawn(compacting);
@@ -251,6 +258,8 @@ impl Node {
         let inner = Inner {
             server,
             status,
+            facts,
+            is_steady,
             heartbeat,
             pending: Arc::new(Semaphore::new(MAX_PENDING as usize)),
             tasks,
@@ -354,7 +363,7 @@ impl Node {
     /// Waits while slow disks delay the next confirmation. The lease then holds only between two syncs, and
     /// callers that retry could miss that moment each time.
     async fn wait_for_lease(&self) {
-        // The status may be 10 ms old, which would delay the first command after each quiescence.
+        // The status may be out of date, which would delay the first command after each quiescence.
         let mut positions = self.core().positions();
         loop {
             let confirmed = positions.borrow_and_update().last_quorum_acked;
@@ -594,7 +603,7 @@ impl Node {
 
     /// Completes once this member is not the leader of the term that is current at the call.
     pub fn leads_no_longer(&self) -> impl Future<Output = ()> + Send + Sync + use<> {
-        let mut status = self.inner.status.clone();
+        let mut status = self.watch_facts();
         let term = status.borrow().term;
         async move {
             // A closed channel means that the member has stopped.
@@ -608,6 +617,16 @@ impl Node {
 
     pub fn status(&self) -> watch::Receiver<Status> {
         self.inner.status.clone()
+    }
+
+    /// Like [`status`](Self::status), with an update only if [a fact](Status::differs_in_facts) changes.
+    pub(crate) fn watch_facts(&self) -> watch::Receiver<Status> {
+        self.inner.facts.clone()
+    }
+
+    /// Sets whether no decision waits for a log position, so that the status may show the positions later.
+    pub(crate) fn set_steady(&self, is_steady: bool) {
+        self.inner.is_steady.send_if_changed(is_steady);
     }
 
     /// Quiesces the member: it sends no heartbeats and does not campaign, but still answers

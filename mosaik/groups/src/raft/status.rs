@@ -1,4 +1,7 @@
 //! The published Raft status of a member.
+//!
+//! Log positions change with each entry, and most watchers only wait for another term or role. So the positions are
+//! published at a limited rate, and a second channel reports only the [other changes](Status::differs_in_facts).
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,8 +26,10 @@ use crate::{proto::membership::Membership, storage::LogId};
 
 /// Minimum interval between updates of log positions, so that a busy log does not flood watchers.
 const STALE: Duration = Duration::from_millis(10);
+/// The same interval while the member is steady, unless its heartbeats are more frequent.
+const STEADY_STALE: Duration = Duration::from_millis(50);
 
-/// A member's Raft status. Log positions may be 10 ms old. The other fields are current.
+/// A member's Raft status. Log positions may be 10 ms old, or 50 ms in a steady member. The other fields are current.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     pub term: u64,
@@ -58,6 +63,14 @@ impl Status {
     pub(super) fn leads_in(&self, term: u64) -> bool {
         self.term == term && self.role == Role::Leader
     }
+
+    /// Compares the fields that change rarely, which are all but the log positions and the times of contact.
+    pub(crate) fn differs_in_facts(&self, other: &Self) -> bool {
+        (self.term, self.role, self.leader) != (other.term, other.role, other.leader)
+            || self.membership != other.membership
+            || self.contradiction != other.contradiction
+            || self.stopped != other.stopped
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -70,13 +83,69 @@ pub enum Role {
     Learner,
 }
 
-/// Publishes the member's status until the member stops.
-pub(super) async fn publish(server: Arc<Server>, status: watch::Sender<Status>) {
+/// A member's ends of the channels to its status task.
+#[derive(Debug)]
+pub(super) struct StatusChannels {
+    pub(super) status: watch::Receiver<Status>,
+    /// Like `status`, with an update only if a fact changes.
+    pub(super) facts: watch::Receiver<Status>,
+    /// Whether no decision waits for a log position.
+    pub(super) is_steady: watch::Sender<bool>,
+}
+
+/// The status task's ends of the [`StatusChannels`].
+struct Publisher {
+    status: watch::Sender<Status>,
+    facts: watch::Sender<Status>,
+    is_steady: watch::Receiver<bool>,
+}
+
+impl Publisher {
+    fn send(&self, now: Status) {
+        self.status.send_if_modified(|status| {
+            // Under this lock, the facts are never older than the status that a watcher has read.
+            if status.differs_in_facts(&now) {
+                self.facts.send_replace(now.clone());
+            }
+            std::mem::replace(status, now) != *status
+        });
+    }
+
+    /// Waits until the log positions may be published again, after an update at `last`.
+    async fn pause(&mut self, last: Instant, heartbeat: Duration) {
+        if *self.is_steady.borrow() {
+            // The leader's driver must see each confirmation well within the lease.
+            let until = last + STEADY_STALE.min(heartbeat);
+            let unsteady = self.is_steady.wait_for(|is_steady| !is_steady);
+            // Each of the outcomes ends the longer pause.
+            drop(rt::timeout_at(until, unsteady).await);
+        }
+        rt::sleep_until(last + STALE).await;
+    }
+}
+
+/// Returns the channels of a member's status, and the task that feeds them until the member stops.
+pub(super) fn start(server: Arc<Server>) -> (StatusChannels, impl Future<Output = ()> + Send) {
+    let is_steady = watch::Sender::new(false);
+    let publisher = Publisher {
+        status: watch::Sender::default(),
+        facts: watch::Sender::default(),
+        is_steady: is_steady.subscribe(),
+    };
+    let channels = StatusChannels {
+        status: publisher.status.subscribe(),
+        facts: publisher.facts.subscribe(),
+        is_steady,
+    };
+    (channels, publish(server, publisher))
+}
+
+async fn publish(server: Arc<Server>, mut publisher: Publisher) {
     let mut role_metrics = server.core.role_metrics();
     let mut positions = server.core.positions();
     let mut has_leader_contact = server.heartbeat.has_leader_contact();
     let mut contradiction = server.contradiction.subscribe();
-    let mut fresh_until = rt::now();
+    let mut published_at = rt::now();
     let mut instants = RealInstants::default();
     // Otherwise each entry wakes this task and a task of openraft on each follower.
     let mut known_role = None;
@@ -94,7 +163,7 @@ pub(super) async fn publish(server: Arc<Server>, status: watch::Sender<Status>) 
             Ok(()) = contradiction.changed() => true,
             changed = role_metrics.changed() => changed.is_ok(),
             changed = async {
-                rt::sleep_until(fresh_until).await;
+                publisher.pause(published_at, server.heartbeat.timing().heartbeat).await;
                 positions.changed().await
             } => changed.is_ok(),
             // Cannot fail, because `server` owns the sender.
@@ -123,18 +192,20 @@ pub(super) async fn publish(server: Arc<Server>, status: watch::Sender<Status>) 
         instants
             .0
             .retain(|member, _| *member == server.me || now.last_contact.contains_key(member));
-        fresh_until = rt::now() + STALE;
-        status.send_if_changed(now);
+        published_at = rt::now();
+        publisher.send(now);
     }
     let reason = match server.core.why_stopped().await {
         Fatal::Stopped => "it was stopped".to_owned(),
         Fatal::Panicked => "raft panicked".to_owned(),
         Fatal::StorageError(error) => error.to_string(),
     };
-    status.send_modify(|status| {
-        status.role = Role::Learner;
-        status.leader = None;
-        status.stopped = Some(reason);
+    let last = publisher.status.borrow().clone();
+    publisher.send(Status {
+        role: Role::Learner,
+        leader: None,
+        stopped: Some(reason),
+        ..last
     });
 }
 

@@ -5,15 +5,30 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use tracing_subscriber::{fmt::MakeWriter, util::SubscriberInitExt as _};
+use tracing_subscriber::{
+    filter::{LevelFilter, Targets},
+    fmt::MakeWriter,
+    layer::SubscriberExt as _,
+    util::SubscriberInitExt as _,
+};
 
 /// Captures the log output of this thread while `run` runs.
 pub(crate) fn capture(run: impl FnOnce(Log)) {
+    capture_targets(Targets::new().with_default(LevelFilter::INFO), run);
+}
+
+/// Like [`capture`], with all levels of one module and nothing else.
+pub(crate) fn capture_module(module: &str, run: impl FnOnce(Log)) {
+    capture_targets(Targets::new().with_target(module, LevelFilter::TRACE), run);
+}
+
+fn capture_targets(targets: Targets, run: impl FnOnce(Log)) {
     let log = Log::default();
     // With only one subscriber, `tracing` lets a thread without a subscriber disable a call site for all.
     let _second = tracing_subscriber::registry().set_default();
-    let subscriber = tracing_subscriber::fmt().with_writer(log.clone());
-    let _logging = subscriber.with_ansi(false).finish().set_default();
+    let lines = tracing_subscriber::fmt::layer().with_writer(log.clone());
+    let subscriber = tracing_subscriber::registry().with(targets);
+    let _logging = subscriber.with(lines.with_ansi(false)).set_default();
     run(log);
 }
 

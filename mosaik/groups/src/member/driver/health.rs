@@ -93,6 +93,11 @@ impl Checkup {
         self.judged.deadline.map(|at| self.began + at)
     }
 
+    /// Whether the last judgement has found every member that it covers at work.
+    pub(super) fn is_faultless(&self) -> bool {
+        self.judged.verdict.failing.is_empty()
+    }
+
     /// Forgets the progress that the members have made beside an earlier replica.
     pub(super) fn reset(&mut self) {
         self.monitor = Monitor::default();

@@ -23,7 +23,8 @@ use crate::{
     member::{local_member::PeerSession, replica::Replica},
     message::peer::Control,
     proto::membership::{
-        self, Facts, FailureDetector, Membership, Preference, Program, Reach, Role, Step, View,
+        self, Facts, FailureDetector, Membership, Preference, Program, Reach, Reason, Role, Step,
+        View,
     },
     raft::{self, Status},
 };
@@ -43,8 +44,10 @@ pub(super) struct MembershipChanges {
     goals: Goals,
     placement: Placement,
     content: bool,
+    /// Whether a member has acknowledged nothing for the failure detector's gap.
+    has_silent_member: bool,
     /// Explanations of the current membership, for the status.
-    reasons: Vec<membership::Reason>,
+    reasons: Vec<Reason>,
 }
 
 impl MembershipChanges {
@@ -86,6 +89,15 @@ impl MembershipChanges {
         self.content
     }
 
+    /// Whether this leader must follow the log positions closely. The failure detector counts a member's silence only between
+    /// two close confirmations, so it would never evict that member otherwise.
+    pub(super) fn awaits_positions(&self) -> bool {
+        let is_catching_up = |reason: &Reason| {
+            matches!(reason, Reason::Behind { .. } | Reason::NothingReplicated(_))
+        };
+        !self.content || self.has_silent_member || self.reasons.iter().any(is_catching_up)
+    }
+
     /// Returns once that a move has become due, for which a quiesced group must wake.
     pub(super) fn take_due(&mut self) -> bool {
         self.placement.take_due()
@@ -113,6 +125,11 @@ impl MembershipChanges {
         }
         let now = rt::now();
         let members = membership.members();
+        let is_silent = |member: &MemberId| {
+            let acked = status.last_contact.get(member);
+            *member != me && acked.is_none_or(|at| now.duration_since(*at) >= gap)
+        };
+        self.has_silent_member = members.iter().any(is_silent);
         if self.term.is_none_or(|(term, _)| term != status.term) {
             self.term = Some((status.term, now));
             self.silence = Some(FailureDetector::new(0, gap, members.clone()));
@@ -216,7 +233,7 @@ impl MembershipChanges {
         let ordered = ordered.map(|step| membership::Change { based_on, step });
         let (change, reasons) = membership::decide(&view);
         self.placement.schedule(&reasons);
-        let is_paused = |reason: &_| matches!(reason, membership::Reason::HandOverPaused { .. });
+        let is_paused = |reason: &_| matches!(reason, Reason::HandOverPaused { .. });
         let is_paused = reasons.iter().any(is_paused);
         // The next leader would not know the operator's goal.
         let change = change

@@ -2,6 +2,10 @@
 //!
 //! Log positions change constantly in a busy group, so these events are rate limited. All other
 //! changes wake the driver immediately.
+//!
+//! A member is *steady* once it has had nothing to decide for a while: it is online, and waits for no catch-up, change,
+//! hand-over or repair. Its positions then matter only for the judgement of its health, which takes seconds, so they wake the
+//! driver ten times less often. A late position can only delay a decision.
 
 use std::{future::pending, time::Duration};
 
@@ -9,15 +13,20 @@ use mosaik_base::rt::{self, Instant, watch};
 
 use crate::{
     member::follow::FollowStatus,
-    raft::{MachineStatus, Status},
+    raft::{MachineStatus, Node, Status},
 };
 
 /// Minimum interval between events for log positions.
 const PACE: Duration = Duration::from_millis(25);
+/// In a steady member, the minimum interval from any turn to an event for log positions.
+const STEADY_PACE: Duration = Duration::from_millis(250);
+/// How long a member must have had nothing to decide before it is steady. A group that wakes for a single command
+/// quiesces again within this time, and a late position would cost it further heartbeats.
+const STEADY_AFTER: Duration = Duration::from_millis(500);
 
 /// Watches the status of a replica.
 pub(crate) struct ReplicaEvents {
-    raft: Option<Raft>,
+    raft: Option<RaftWatch>,
     machine: watch::Receiver<MachineStatus>,
     /// Like `machine`, without an update for each entry.
     facts: watch::Receiver<MachineStatus>,
@@ -26,28 +35,46 @@ pub(crate) struct ReplicaEvents {
     known: (Status, MachineStatus),
     /// The earliest time of the next event for log positions.
     next_position_event: Instant,
+    /// Since when no turn has found anything to decide.
+    calm_since: Option<Instant>,
+    /// In a steady member, the time until which the log positions cause no event.
+    steady_until: Option<Instant>,
 }
 
-struct Raft {
+/// The channels of a running Raft.
+pub(crate) struct RaftWatch {
     status: watch::Receiver<Status>,
+    /// Like `status`, without an update for log positions.
+    facts: watch::Receiver<Status>,
     awake: watch::Receiver<bool>,
 }
 
+impl RaftWatch {
+    pub(crate) fn of(node: &Node) -> Self {
+        Self {
+            status: node.status(),
+            facts: node.watch_facts(),
+            awake: node.awake(),
+        }
+    }
+}
+
 impl ReplicaEvents {
-    /// If Raft runs, `raft` holds the receivers for its status and for whether it is awake.
     pub(crate) fn new(
-        raft: Option<(watch::Receiver<Status>, watch::Receiver<bool>)>,
+        raft: Option<RaftWatch>,
         machine: watch::Receiver<MachineStatus>,
         facts: watch::Receiver<MachineStatus>,
         followed: watch::Receiver<FollowStatus>,
     ) -> Self {
         Self {
-            raft: raft.map(|(status, awake)| Raft { status, awake }),
+            raft,
             machine,
             facts,
             followed,
             known: Default::default(),
             next_position_event: rt::now(),
+            calm_since: None,
+            steady_until: None,
         }
     }
 
@@ -63,16 +90,27 @@ impl ReplicaEvents {
         &self.followed
     }
 
+    /// Records the end of a turn, which `is_calm` if no decision waits for a log position. Returns whether the member is steady.
+    pub(crate) fn note_turn(&mut self, is_calm: bool) -> bool {
+        let now = rt::now();
+        self.calm_since = is_calm.then(|| self.calm_since.unwrap_or(now));
+        let is_steady = self
+            .calm_since
+            .is_some_and(|since| now >= since + STEADY_AFTER);
+        self.steady_until = is_steady.then(|| now + STEADY_PACE);
+        is_steady
+    }
+
     /// Waits for the next event. This method is cancel safe.
     pub(crate) async fn next(&mut self) {
         // Use cloned receivers, which check the current value before they wait.
-        let mut raft_status = self.raft().cloned();
+        let mut raft_status = self.raft.as_ref().map(|raft| raft.facts.clone());
         let mut facts = self.facts.clone();
         let (known_raft, known_machine) = &self.known;
         let raft_status = async {
             match &mut raft_status {
                 Some(raft) => raft
-                    .wait_for(|now| raft_changed(known_raft, now))
+                    .wait_for(|now| known_raft.differs_in_facts(now))
                     .await
                     .is_ok(),
                 None => false,
@@ -87,7 +125,7 @@ impl ReplicaEvents {
             None => (None, None),
         };
         let positions = async {
-            rt::sleep_until(self.next_position_event).await;
+            rt::sleep_until(self.steady_until.unwrap_or(self.next_position_event)).await;
             tokio::select! {
                 biased;
                 true = changed(status) => {}
@@ -116,14 +154,6 @@ async fn changed<T>(receiver: Option<&mut watch::Receiver<T>>) -> bool {
         Some(receiver) => receiver.changed().await.is_ok(),
         None => false,
     }
-}
-
-/// Whether the Raft status changed, ignoring log positions.
-fn raft_changed(before: &Status, now: &Status) -> bool {
-    (before.term, before.role, before.leader) != (now.term, now.role, now.leader)
-        || before.membership != now.membership
-        || before.contradiction != now.contradiction
-        || before.stopped != now.stopped
 }
 
 #[cfg(test)]
@@ -160,7 +190,11 @@ mod tests {
                 machine,
                 followed,
                 news: ReplicaEvents::new(
-                    Some((status, is_awake)),
+                    Some(RaftWatch {
+                        facts: status.clone(),
+                        status,
+                        awake: is_awake,
+                    }),
                     applied.clone(),
                     applied,
                     follows,
@@ -206,6 +240,32 @@ mod tests {
         while fixture.has_event() {}
         rt::sleep(PACE).await;
         assert!(!fixture.has_event());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn steady_member_sees_positions_late_until_it_has_work() {
+        let mut fixture = Fixture::new();
+        fixture.moves(1);
+        while fixture.has_event() {}
+        assert!(!fixture.news.note_turn(true));
+        rt::sleep(STEADY_AFTER).await;
+        assert!(fixture.news.note_turn(true));
+
+        let began = rt::now();
+        fixture.moves(2);
+        fixture.news.next().await;
+        assert_eq!(began.elapsed(), STEADY_PACE);
+
+        assert!(fixture.news.note_turn(true));
+        fixture.raft.send_modify(|raft| raft.term += 1);
+        assert!(fixture.has_event());
+
+        assert!(!fixture.news.note_turn(false));
+        assert!(!fixture.news.note_turn(true));
+        let began = rt::now();
+        fixture.moves(3);
+        fixture.news.next().await;
+        assert_eq!(began.elapsed(), PACE);
     }
 
     #[tokio::test(start_paused = true)]

@@ -214,7 +214,24 @@ impl Driver {
         if cfg!(debug_assertions) {
             self.check_invariants();
         }
+        let is_calm = self.is_calm();
+        if let Some(running) = self.host.running_mut() {
+            running.note_turn(is_calm);
+        }
+        trace!(is_calm, "the driver has taken a turn");
         self.wait().await
+    }
+
+    /// Whether no decision waits for a log position, so that the member may become [steady](super::replica_events).
+    fn is_calm(&self) -> bool {
+        let host = &self.host;
+        let is_managing = host.leads() && self.changes.awaits_positions();
+        host.is_online()
+            && !is_managing
+            && !host.is_stopping()
+            && !self.is_quiesced()
+            && !self.repair.is_needed(host)
+            && self.health.is_faultless()
     }
 
     /// Runs the steps in the order that the module's documentation explains.

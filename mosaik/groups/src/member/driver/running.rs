@@ -8,7 +8,10 @@ use mosaik_base::{
 };
 use tracing::{info, warn};
 
-use super::{quorum_contact::QuorumContact, replica_events::ReplicaEvents};
+use super::{
+    quorum_contact::QuorumContact,
+    replica_events::{RaftWatch, ReplicaEvents},
+};
 use crate::{
     client::route::LeaderRoute,
     machine::Superseded,
@@ -85,7 +88,7 @@ impl Running {
         followed: watch::Receiver<FollowStatus>,
         tasks: Tasks,
     ) -> Self {
-        let raft = node.as_ref().map(|node| (node.status(), node.awake()));
+        let raft = node.as_ref().map(RaftWatch::of);
         Self {
             charter,
             news: ReplicaEvents::new(
@@ -365,6 +368,14 @@ impl Running {
     /// When the last message of the current leader has reached this replica.
     pub(super) fn last_led(&self) -> Option<Instant> {
         self.replica.node()?.last_led(&self.leader()?)
+    }
+
+    /// Sets the pace of the log positions at the end of a turn, which `is_calm` if no decision waits for them.
+    pub(super) fn note_turn(&mut self, is_calm: bool) {
+        let is_steady = self.news.note_turn(is_calm);
+        if let Some(node) = self.replica.node() {
+            node.set_steady(is_steady);
+        }
     }
 
     /// Waits for the next replica event. This method is cancel safe.

@@ -37,6 +37,7 @@ mod shortage;
 mod slow;
 mod slow_follower;
 mod slow_snapshot;
+mod steady;
 mod stopped_voters;
 mod stopping;
 mod stored;
