@@ -11,6 +11,7 @@
 mod aside;
 mod awake;
 mod backoff;
+mod bundle;
 pub mod claims;
 mod copy_threads;
 mod deadline;
@@ -50,6 +51,7 @@ use rand::{Rng as _, RngExt as _, TryRng, rngs::SysRng};
 pub use aside::{poll_aside, worker_threads};
 pub use awake::timeout_awake;
 pub use backoff::Backoff;
+pub use bundle::Bundle;
 pub use copy_threads::{COSTLY_COPY, LARGE_ENCODING, copying};
 pub use deadline::{inherited_deadline, with_deadline};
 pub use executable::executable_digest;

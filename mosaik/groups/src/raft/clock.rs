@@ -11,7 +11,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use mosaik_base::rt::{self, Elapsed, Instant, lock};
+use mosaik_base::rt::{self, Bundle, Elapsed, Instant, lock};
 use tokio::sync::Notify;
 
 use super::log_filter::Quiet;
@@ -20,6 +20,8 @@ use crate::proto::timing::Timing;
 tokio::task_local! {
     /// The clock of the Raft whose code runs. openraft's own tests have none.
     static CLOCK: Option<Arc<RaftClock>>;
+    /// The bundle that takes the tasks which this code spawns.
+    static BUNDLE: Option<Bundle>;
 }
 
 /// The timing of one Raft, and the clock that gives openraft this timing.
@@ -146,11 +148,13 @@ pub(super) async fn reached(deadline: RaftInstant) -> Elapsed {
     }
 }
 
-/// The clock and the log filter under which all code of one Raft must run.
+/// The clock and the log filter under which all code of one Raft must run, and the place of the tasks that the code spawns.
 #[derive(Clone, Debug)]
 pub(super) struct Scope {
     clock: Option<Arc<RaftClock>>,
     quiet: Quiet,
+    /// Without a bundle, each spawned future gets a task of its own.
+    pub(super) bundle: Option<Bundle>,
 }
 
 impl Scope {
@@ -158,6 +162,7 @@ impl Scope {
         Self {
             clock: Some(clock),
             quiet,
+            bundle: None,
         }
     }
 
@@ -166,15 +171,18 @@ impl Scope {
         Self {
             clock: current(Arc::clone),
             quiet: Quiet::inherited(),
+            bundle: BUNDLE.try_with(Clone::clone).ok().flatten(),
         }
     }
 
     pub(super) fn run<T>(&self, work: impl FnOnce() -> T) -> T {
-        CLOCK.sync_scope(self.clock.clone(), || self.quiet.run(work))
+        let bundled = || BUNDLE.sync_scope(self.bundle.clone(), || self.quiet.run(work));
+        CLOCK.sync_scope(self.clock.clone(), bundled)
     }
 
     pub(super) fn boxed<'a, F: Future + Send + 'a>(&self, future: F) -> BoxFuture<'a, F::Output> {
-        self.quiet.boxed(CLOCK.scope(self.clock.clone(), future))
+        let bundled = BUNDLE.scope(self.bundle.clone(), future);
+        self.quiet.boxed(CLOCK.scope(self.clock.clone(), bundled))
     }
 }
 

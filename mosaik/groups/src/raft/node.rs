@@ -14,7 +14,7 @@ use futures::FutureExt as _;
 use mosaik_base::{
     error_text::ErrorText,
     id::{GroupId, MemberId},
-    rt::{self, Instant, Tasks, watch},
+    rt::{self, Bundle, Instant, Tasks, watch},
 };
 use openraft::{
     Config as RaftConfig, LinearizerOption, Raft, SnapshotPolicy,
@@ -40,7 +40,7 @@ use super::{
     membership,
     network::{MemberConnections, Network, NetworkContext, Slots},
     power_cut::{self, Caution},
-    rewrite,
+    rewrite, runtime,
     serve::Server,
     status::{self, Role, Status, StatusChannels},
     types::{self, Proposal, Reply, Types},
@@ -146,6 +146,8 @@ struct Inner {
     is_steady: watch::Sender<bool>,
     heartbeat: Arc<Heartbeat>,
     pending: Arc<Semaphore>,
+    /// Runs openraft without its state machine, the upkeep, and the streams from a leader.
+    bundle: Bundle,
     tasks: Tasks,
 }
 
@@ -159,7 +161,7 @@ where
     }
     heartbeat.role_metrics.get_or_init(|| raft.server_metrics());
     let has_followed = log.leader().is_some_and(|leader| leader != me);
-    raft.run();
+    runtime::with_machine_apart(|| raft.run());
     // Before its first answer, openraft renews the lease of the last leader. No read relies on that lease, and it
     // would delay the election after a restart of the whole group.
     if has_followed && raft.with_raft_state(|_| ()).await.is_ok() {
@@ -168,24 +170,24 @@ where
 }
 
 /// Starts the tasks that publish the status, time heartbeats and elections, and keep the snapshot sound.
-fn spawn_upkeep(server: &Arc<Server>, tasks: &Tasks) -> StatusChannels {
+fn spawn_upkeep(server: &Arc<Server>, bundle: &Bundle) -> StatusChannels {
     let (channels, publishing) = status::start(server.clone());
     let status = &channels.status;
     let heartbeat = &server.heartbeat;
-    tasks.spawn(publishing);
+    bundle.spawn(publishing);
     let sending = run_heartbeats(server.clone(), status.clone(), heartbeat.clone());
-    tasks.spawn(sending);
+    bundle.spawn(sending);
     let backoff = run_election_backoff(status.clone(), heartbeat.clone());
-    tasks.spawn(backoff);
+    bundle.spawn(backoff);
     let member = server.clone();
-    tasks.spawn(async move {
+    bundle.spawn(async move {
         let Heartbeat {
             elections, clock, ..
         } = &*member.heartbeat;
         elections.run(&*member.core, clock).await;
     });
     if !server.log.is_volatile() {
-        tasks.spawn(rewrite::run(server.clone()));
+        bundle.spawn(rewrite::run(server.clone()));
     }
     channels
 }
@@ -211,7 +213,7 @@ impl Node {
         let may_lack_entries = config.is_after_power_cut && log.last().is_some();
         let caution = Arc::new(Caution::new(may_lack_entries));
         let heartbeat = Arc::new(Heartbeat::new(timing));
-        let scope = Scope::new(heartbeat.clock.clone(), slots.log_filter.current());
+        let mut scope = Scope::new(heartbeat.clock.clone(), slots.log_filter.current());
         let backlogs = Arc::new(Backlogs::default());
         let network = Network::new(NetworkContext {
             me,
@@ -227,6 +229,9 @@ impl Node {
         let raft = Raft::build(me, raft_config, network.clone(), log.clone(), machine);
         let raft = scope.boxed(raft).await;
         let raft = raft.map_err(|error| StartError::Storage(error.to_string()))?;
+        let tasks = tasks.child();
+        let bundle = Bundle::start(&tasks);
+        scope.bundle = Some(bundle.clone());
         scope.boxed(run_raft(&raft, me, &log, &heartbeat)).await;
         let server = Arc::new(Server {
             me,
@@ -244,17 +249,16 @@ impl Node {
             backlogs,
             contradiction: watch::Sender::new(None),
         });
-        let tasks = tasks.child();
         let StatusChannels {
             status,
             facts,
             is_steady,
-        } = spawn_upkeep(&server, &tasks);
+        } = spawn_upkeep(&server, &bundle);
         let compaction = Compaction::new(config.limits);
         let compacting = compact::compact(server.clone(), compaction, status.clone(), applied);
-        tasks.spawn(compacting);
+        bundle.spawn(compacting);
         let ask = move |voter| network.clone().last_of(voter);
-        tasks.spawn(power_cut::survey(caution, me, status.clone(), ask));
+        bundle.spawn(power_cut::survey(caution, me, status.clone(), ask));
         let inner = Inner {
             server,
             status,
@@ -262,6 +266,7 @@ impl Node {
             is_steady,
             heartbeat,
             pending: Arc::new(Semaphore::new(MAX_PENDING as usize)),
+            bundle,
             tasks,
         };
         Ok(Self {
@@ -762,6 +767,10 @@ impl Node {
 
     pub(super) fn server(&self) -> &Server {
         &self.inner.server
+    }
+
+    pub(super) fn bundle(&self) -> &Bundle {
+        &self.inner.bundle
     }
 
     fn core(&self) -> &dyn DynRaft {

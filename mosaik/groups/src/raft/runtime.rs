@@ -1,10 +1,12 @@
 //! openraft's async runtime: tasks, randomness and watch channels from `rt`, timers and queues from
 //! Tokio.
 //!
-//! A spawned task joins the [`Tasks`] set of its parent. If a Raft is created inside
+//! A member's Raft runs in one [`Bundle`](rt::Bundle), because its tasks hand each entry to each other several times. Only the state
+//! machine has a task of its own, since a command may block its thread, and heartbeats must go on meanwhile.
+//!
+//! A task outside a bundle joins the [`Tasks`] set of its parent. If a Raft is created inside
 //! [`Tasks::scope`], cancelling and awaiting that set therefore ends all of the Raft's tasks.
-//! `Raft::stream_append` spawns into its caller's set. openraft's own tests have no set, and get a
-//! set that is never cancelled.
+//! openraft's own tests have no set, and get a set that is never cancelled.
 //!
 //! A task's panic is delivered to its join handle, and openraft then stops with `Fatal::Panicked`.
 //! Group supervision recovers from that, so a simulation does not fail. If the handle was dropped,
@@ -12,6 +14,7 @@
 
 use std::{
     any::Any,
+    cell::Cell,
     fmt,
     future::Future,
     io,
@@ -37,6 +40,16 @@ use super::{
     clock::{self, RaftInstant, Scope},
     queues::Queues,
 };
+
+tokio::task_local! {
+    /// Whether the next task that openraft spawns is its state machine.
+    static IS_MACHINE_NEXT: Cell<bool>;
+}
+
+/// Calls `start`, which runs a Raft, and keeps that Raft's state machine out of the bundle. openraft spawns it first.
+pub(super) fn with_machine_apart(start: impl FnOnce()) {
+    IS_MACHINE_NEXT.sync_scope(Cell::new(true), start);
+}
 
 /// The runtime of all Rafts.
 ///
@@ -66,12 +79,23 @@ impl AsyncRuntime for Runtime {
         T::Output: OptionalSend + 'static,
     {
         let (result_tx, joined) = oneshot::channel();
-        let tasks = Tasks::current().unwrap_or_else(|| Tasks::new(tracing::Span::none()));
         // Unwind safety: openraft abandons the Raft after a panic, so no broken state is observed.
         let caught = AssertUnwindSafe(future).catch_unwind();
         // An `async` block would hold the future twice.
         let task = caught.map(|outcome| report(outcome, result_tx));
-        tasks.spawn_boxed(Scope::inherited().boxed(task));
+        let mut scope = Scope::inherited();
+        if IS_MACHINE_NEXT.try_with(Cell::take).unwrap_or(false) {
+            // The state machine's own tasks, which write snapshots, stay outside too.
+            scope.bundle = None;
+        }
+        let task = scope.boxed(task);
+        match scope.bundle {
+            Some(bundle) => bundle.spawn_boxed(task),
+            None => {
+                let tasks = Tasks::current().unwrap_or_else(|| Tasks::new(tracing::Span::none()));
+                tasks.spawn_boxed(task);
+            }
+        }
         JoinHandle(joined)
     }
 

@@ -407,6 +407,8 @@ struct Recorded {
     installed: usize,
     /// Makes every apply fail.
     broken: bool,
+    /// The task that has applied the last entry.
+    task: Option<tokio::task::Id>,
 }
 
 impl Recorder {
@@ -467,6 +469,7 @@ impl RaftStateMachine<Types> for Recorder {
     {
         while let Some(entry) = entries.next().await {
             let (entry, responder) = entry?;
+            lock(&self.state).task = tokio::task::try_id();
             {
                 let mut recorded = lock(&self.state);
                 if recorded.broken {

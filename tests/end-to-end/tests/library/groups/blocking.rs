@@ -7,7 +7,7 @@ use mosaik::{
     collections::{Hold, Lock},
     groups::Lead,
 };
-use mosaik_tests::{loopback, unique, within};
+use mosaik_tests::{loopback, unique, until, within};
 use tokio::{sync::mpsc, task::block_in_place, time::timeout};
 
 use super::three;
@@ -98,4 +98,39 @@ async fn timers_wait_for_a_blocked_task_only_so_long() {
     let (lead, _unblock) = within(starts.recv()).await.unwrap();
     within(Lead::follow_turn(&lead).recv()).await.unwrap();
     assert!(began.elapsed() >= Duration::from_secs(5));
+}
+
+#[mosaik::group(name = "blocked command", founders = 3)]
+#[derive(Default)]
+struct Sleeper {
+    naps: u64,
+}
+
+#[mosaik::group]
+impl Sleeper {
+    #[command]
+    fn nap(&mut self, millis: u64) {
+        std::thread::sleep(Duration::from_millis(millis));
+        self.naps += 1;
+    }
+}
+
+// The three replicas may block three threads at once.
+#[tokio::test(flavor = "multi_thread", worker_threads = 6)]
+#[ignore = "long"]
+async fn command_that_blocks_for_a_second_causes_no_election() {
+    let nodes = three(&unique("blocked command")).await;
+    let members = nodes.each_ref().map(Sleeper::join);
+    for member in &members {
+        within(member.nap(0)).await.unwrap();
+    }
+    let terms = || members.each_ref().map(|member| member.leader_term());
+    until(|| terms().iter().any(Option::is_some)).await;
+    let before = terms();
+    within(members[0].nap(1000)).await.unwrap();
+    for member in &members {
+        within(member.nap(0)).await.unwrap();
+    }
+    until(|| terms().iter().any(Option::is_some)).await;
+    assert_eq!(terms(), before);
 }

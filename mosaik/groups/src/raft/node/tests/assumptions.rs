@@ -284,3 +284,17 @@ fn member_with_stuck_disk_acknowledges_no_heartbeat() {
             .await;
     });
 }
+
+#[tokio::test(start_paused = true)]
+async fn state_machine_is_spawned_first_and_stays_outside_the_bundle() {
+    let (_world, hosts) = World::founded(Options::default(), 1).await;
+    let host = &hosts[0];
+    host.write("entry").await.unwrap();
+    let bundle = host
+        .node
+        .bundle()
+        .run(Box::pin(async { tokio::task::id() }));
+    let bundle = bundle.await.unwrap();
+    let machine = lock(&host.machine.state).task.unwrap();
+    assert_ne!(machine, bundle);
+}
