@@ -24,6 +24,7 @@ mod kernel;
 pub mod lend;
 #[cfg(any(test, feature = "sim"))]
 pub mod machine;
+mod own_thread;
 mod pace;
 mod panics;
 mod patience;
@@ -60,6 +61,7 @@ pub use kernel::{host_name, kernel_boot_id, load_kernel_boot_id};
 pub use lend::lend;
 #[cfg(any(test, feature = "sim"))]
 use machine::Machine;
+pub use own_thread::on_own_thread;
 pub use pace::Pace;
 pub use panics::{caught, panic_text};
 pub use patience::{PATIENCE, Patience};
@@ -219,7 +221,7 @@ pub async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stati
     blocking(work).await
 }
 
-/// Runs `work` on the blocking thread pool.
+/// Runs `work` on the blocking thread pool, or in place if the caller runs [on its own thread](on_own_thread).
 ///
 /// # Panics
 /// Propagates a panic of `work`.
@@ -232,6 +234,9 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
         let done = work();
         sleep(disk.take_cost()).await;
         return done;
+    }
+    if own_thread::is_current() {
+        return work();
     }
     let output = pool::run(Box::new(move || Box::new(work()))).await;
     *output.downcast().expect("`work` returns this type")

@@ -2,6 +2,9 @@
 //!
 //! The writer takes all queued writes, commits them with one sync, notifies the callers, and
 //! repeats. A non-urgent write waits for the next urgent write, or until the writer is idle.
+//!
+//! The writer has a thread of its own, which an urgent write wakes directly. So a leader's sync begins
+//! while its entry is still being sent, and no worker thread has to pass a write or its result on.
 
 use std::{
     sync::{
@@ -15,7 +18,7 @@ use mosaik_base::{
     rt::{self, Instant, watch},
     status::Stopwatch,
 };
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::{
     engine::{Change, ChangeResult, LogEngine},
@@ -70,6 +73,8 @@ pub(super) struct Writer {
     /// `None` for a non-blocking engine, which has no files.
     rewrites: Option<mpsc::Sender<shrink::Request>>,
     room: Arc<Semaphore>,
+    /// Notified for each message that must not wait until the writer is idle.
+    urgent: Arc<Notify>,
     failed: watch::Sender<Option<Failure>>,
     counters: Arc<Counters>,
 }
@@ -98,6 +103,7 @@ impl Writer {
             queue: None,
             rewrites: None,
             room: Arc::new(Semaphore::new(QUEUE_BYTES / UNIT)),
+            urgent: Arc::default(),
             failed: watch::Sender::new(None),
             counters: Arc::default(),
         };
@@ -106,6 +112,7 @@ impl Writer {
             let task = WriterTask {
                 engine,
                 incoming,
+                urgent: writer.urgent.clone(),
                 failed: writer.failed.clone(),
                 counters: writer.counters.clone(),
                 waiting: Vec::new(),
@@ -124,7 +131,7 @@ impl Writer {
             tasks.spawn(async move {
                 tokio::select! {
                     biased;
-                    () = task.run() => {}
+                    () = rt::on_own_thread("mosaik storage", Box::pin(task.run())) => {}
                     never = shrinking => never,
                 }
             });
@@ -163,6 +170,10 @@ impl Writer {
         let units = u32::try_from(units).unwrap_or(u32::MAX);
         let room = self.room.clone().acquire_many_owned(units).await;
         let room = room.map_err(|_| Failure::Closed)?;
+        if queue.capacity() <= QUEUE / 2 {
+            // Otherwise writes that are not urgent could fill the queue while the writer sleeps.
+            self.urgent.notify_one();
+        }
         let permit = queue.reserve().await.map_err(|_| Failure::Closed)?;
         Ok(WritePermit {
             writer,
@@ -188,6 +199,7 @@ impl Writer {
         };
         let (closed, wait) = oneshot::channel();
         if queue.send(Message::Close(closed)).await.is_ok() {
+            self.urgent.notify_one();
             // An error means that the writer has already stopped.
             drop(wait.await);
         }
@@ -199,7 +211,11 @@ impl WritePermit<'_> {
     pub(super) fn send(self, job: Job) -> impl FnOnce() + use<> {
         let completed = match self.permits {
             Some((permit, room)) => {
+                let is_urgent = job.urgent;
                 permit.send(Message::Write(job, room));
+                if is_urgent {
+                    self.writer.urgent.notify_one();
+                }
                 None
             }
             None => {
@@ -220,6 +236,7 @@ impl WritePermit<'_> {
 struct WriterTask {
     engine: Arc<dyn LogEngine>,
     incoming: mpsc::Receiver<Message>,
+    urgent: Arc<Notify>,
     failed: watch::Sender<Option<Failure>>,
     counters: Arc<Counters>,
     /// The jobs of the next commit.
@@ -236,29 +253,30 @@ impl WriterTask {
     async fn run(mut self) {
         loop {
             let has_idle_work = !self.waiting.is_empty() || self.is_mark_unsynced;
-            let message = tokio::select! {
-                biased;
-                message = self.incoming.recv() => message,
-                () = rt::sleep_until(self.quiet_at), if has_idle_work => {
-                    self.commit().await;
-                    self.mark().await;
-                    continue;
+            let mut is_quiet = false;
+            let mut message = self.incoming.try_recv().ok();
+            if message.is_none() && has_idle_work {
+                // Each entry is followed by its commit index, which is not worth waking the thread for.
+                let woken = rt::timeout_at(self.quiet_at, self.urgent.notified()).await;
+                is_quiet = woken.is_err();
+                message = self.incoming.try_recv().ok();
+            } else if message.is_none() {
+                message = self.incoming.recv().await;
+                if message.is_none() {
+                    return self.end().await;
                 }
-            };
-            let Some(message) = message else {
-                return self.end().await;
-            };
-            if let Some(closed) = self.take(message) {
+            }
+            if let Some(closed) = message.and_then(|first| self.take(first)) {
                 self.incoming.close();
                 self.end().await;
                 // The caller may have been cancelled.
                 let _ = closed.send(());
                 return;
             }
-            if self.waiting.iter().any(|(job, _)| job.urgent) || self.is_full() {
+            if is_quiet || self.waiting.iter().any(|(job, _)| job.urgent) || self.is_full() {
                 self.commit().await;
             }
-            if self.is_mark_unsynced && rt::now() >= self.mark_at {
+            if self.is_mark_unsynced && (is_quiet || rt::now() >= self.mark_at) {
                 self.mark().await;
             }
         }

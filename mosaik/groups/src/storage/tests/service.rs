@@ -437,3 +437,50 @@ fn reopened_log_reports_same_size() {
         assert_eq!(ends, (10, 40));
     });
 }
+
+#[test]
+fn commit_indexes_beyond_the_queue_need_not_wait_for_an_idle_writer() {
+    simulated(1, async |_| {
+        let run = Run::open(Path::new(DIR)).await.unwrap();
+        let log = run.storage.open_group(group("g")).await.unwrap();
+        append(&log, 0).await.unwrap();
+        let began = rt::now();
+        for _ in 0..1500 {
+            log.save_committed(LogId { term: 1, index: 0 })
+                .await
+                .unwrap();
+        }
+        append(&log, 1).await.unwrap();
+        let took = began.elapsed();
+        assert!(took < Duration::from_millis(40), "{took:?}");
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writer_thread_completes_writes_in_order_and_frees_its_files() {
+    let dir = tempfile::tempdir().unwrap();
+    let run = Run::open(dir.path()).await.unwrap();
+    let log = run.storage.open_group(group("g")).await.unwrap();
+    let (completed, mut completions) = mpsc::channel(100);
+    for index in 0..100 {
+        let completed = completed.clone();
+        let done = move |result| {
+            let completion = (index, result, std::thread::current());
+            completed.try_send(completion).unwrap();
+        };
+        log.append(vec![record(1, index, vec![1])], done)
+            .await
+            .unwrap();
+    }
+    for expected in 0..100 {
+        let (index, result, thread) = completions.recv().await.unwrap();
+        assert_eq!((index, result), (expected, Ok(())));
+        assert_eq!(thread.name(), Some("mosaik storage"));
+    }
+    drop(log);
+    run.kill().await;
+    let run = Run::open(dir.path()).await.unwrap();
+    let log = run.storage.open_group(group("g")).await.unwrap();
+    assert_eq!(log.state().next(), 100);
+    run.storage.close().await;
+}
