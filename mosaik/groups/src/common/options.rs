@@ -93,7 +93,7 @@ pub struct Options {
     /// How long a group that this member leads must be idle before it quiesces. Default 5 s;
     /// [`Duration::MAX`] disables quiescing.
     ///
-    /// A quiesced group stops its heartbeats. Its members monitor each other's nodes instead, once
+    /// A quiesced group stops its heartbeats. Its leader's node sends a slower one instead, once
     /// for all quiesced groups. The command that wakes the group takes one extra round trip. If a
     /// node has more than a dozen groups awake within one site, a group quiesces after two
     /// heartbeats.
