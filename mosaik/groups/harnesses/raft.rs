@@ -13,7 +13,10 @@ use mosaik_base::{
 
 use super::{
     types,
-    wire::{Answer, Append, Call, CallAnswer, Offer, OfferAnswer, Outgoing, TermAndCommit},
+    wire::{
+        Answer, Append, Call, CallAnswer, Offer, OfferAnswer, Outgoing, Probe, ProbeAnswer,
+        TermAndCommit,
+    },
 };
 use crate::storage::{Kind, LogId, Vote};
 
@@ -27,7 +30,7 @@ const HELD: TermAndCommit = TermAndCommit {
     committed: Some(COMMITTED),
 };
 
-round_trips!("frames": Answer, CallAnswer, OfferAnswer);
+round_trips!("frames": Answer, CallAnswer, OfferAnswer, Probe, ProbeAnswer);
 
 harness!("frames", append, || {
     let vote = Vote {

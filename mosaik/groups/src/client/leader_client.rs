@@ -32,6 +32,7 @@ use crate::{
         result::{ReadIndexResult, ResultReceiver, SubmitError, SubmitResult},
         traces::Traces,
     },
+    storage::Vote,
 };
 
 /// Ends the stream of a client if the state of its member will be replaced.
@@ -76,13 +77,17 @@ impl LeaderClient {
         let Link { tx, rx } = Link::<Request, Response>::resume(halves, wire::MAX_FRAME);
         tasks.spawn(async move {
             let mut half = tx.into_half();
-            // A caller that has its result from the local replica no longer waits.
-            let awaits_item =
-                |waiter: &Waiter| matches!(waiter, Waiter::Submit(reply, _) if !reply.is_closed());
+            let has_caller = |waiter: &Waiter| match waiter {
+                // A caller that has its result from the local replica no longer waits.
+                Waiter::Submit(reply, _) => !reply.is_closed(),
+                Waiter::Query(_) => true,
+                // Such a request is already a batch of queries.
+                Waiter::Read(_) => false,
+            };
             let result = tokio::select! {
                 biased;
                 result = receive(rx, &table, &status_updates) => result,
-                result = outgoing.write(&mut half, awaits_item) => result,
+                result = outgoing.write(&mut half, has_caller) => result,
             };
             debug!(?result, "stream to the leader closed");
             is_disowned.store(
@@ -122,9 +127,9 @@ impl LeaderClient {
             .await
     }
 
-    /// Asks the leader for the read index.
-    pub async fn read(&self) -> ReadIndexResult {
-        let asked = self.ask(Waiter::Read, |id| Request::Read { id });
+    /// Asks the leader for the read index. `vote` is this member's stored vote, read after its queries have arrived.
+    pub(crate) async fn read(&self, vote: Option<Vote>) -> ReadIndexResult {
+        let asked = self.ask(Waiter::Read, |id| Request::Read { id, vote });
         asked.await?.await.unwrap_or(Err(SubmitError::Unknown))
     }
 
@@ -200,11 +205,7 @@ mod tests {
     use mosaik_net::transport::tcp::with_stalling_sockets;
 
     use super::*;
-    use crate::{
-        leader::request_server::{self, RequestHandler, Responder, Work},
-        machine::ItemReply,
-        proto::log_id::LogId,
-    };
+    use crate::leader::request_server::{self, RequestHandler, Responder, Work};
 
     /// Answers each read with the index 7.
     struct Leader;
@@ -212,18 +213,12 @@ mod tests {
     impl RequestHandler for Leader {
         const CLIENT_HAS_REPLICA: bool = true;
 
-        fn answer_submit(
-            self: &Arc<Self>,
-            _: Item,
-            _: Traces,
-            _: Responder<(LogId, ItemReply)>,
-        ) -> Work {
+        fn answer_submit(self: &Arc<Self>, _: Item, _: Traces, _: Responder) -> Work {
             None
         }
 
-        fn answer_read(self: &Arc<Self>, responder: Responder<Option<u64>>) -> Work {
-            responder.respond(Ok(Some(7)));
-            None
+        async fn answer_read(self: Arc<Self>, _: Option<Vote>) -> ReadIndexResult {
+            Ok(Some(7))
         }
     }
 
@@ -239,7 +234,7 @@ mod tests {
             });
             let client = LeaderClient::start(near, watch::Sender::new(None), &tasks);
             for _ in 0..400 {
-                let index = rt::timeout(Duration::from_secs(2), client.read()).await;
+                let index = rt::timeout(Duration::from_secs(2), client.read(None)).await;
                 assert_eq!(index, Ok(Ok(Some(7))));
                 rt::sleep(Duration::from_millis(10)).await;
             }

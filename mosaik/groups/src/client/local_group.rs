@@ -189,10 +189,7 @@ impl LocalGroup {
             awaited: setup.awaited,
             progress: setup.progress,
             client: ClientSession::default(),
-            reads: match tasks.has_runtime() {
-                true => Reads::start(round, tasks),
-                false => Reads::default(),
-            },
+            reads: Reads::start(round, tasks),
             tasks: tasks.clone(),
             route,
             status: watch::Sender::default(),

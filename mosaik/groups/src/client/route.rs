@@ -24,6 +24,7 @@ use crate::{
         traces::Traces,
     },
     proto::{founding::charter::CharterId, session::Request},
+    raft::Node,
     schema::{Selector, Translation},
 };
 
@@ -66,6 +67,8 @@ pub struct PeerRoute {
     open: Mutex<Option<LeaderClient>>,
     /// Pings the leader. Only set on a node that gets no Raft heartbeats.
     watch: Option<LeaderWatch>,
+    /// The local Raft of this charter, if one runs. Its vote helps the leader to confirm a read.
+    node: Option<Node>,
 }
 
 impl LeaderRoute {
@@ -140,7 +143,7 @@ impl LeaderRoute {
     pub async fn read_index(&self) -> ReadIndexResult {
         match self {
             Self::Local(leader) => leader.read_index().await,
-            Self::Peer(peer_route) => peer_route.client().await?.read().await,
+            Self::Peer(peer_route) => peer_route.read_index().await,
             // A client has no state to read.
             Self::ViaMember(_) => Err(SubmitError::Malformed),
         }
@@ -179,6 +182,7 @@ impl PeerRoute {
         dial: Dial,
         progress: Arc<AppliedIndex>,
         watch: Option<LeaderWatch>,
+        node: Option<Node>,
         tasks: &Tasks,
     ) -> Self {
         Self {
@@ -189,7 +193,15 @@ impl PeerRoute {
             tasks: tasks.child(),
             open: Mutex::new(None),
             watch,
+            node,
         }
+    }
+
+    async fn read_index(&self) -> ReadIndexResult {
+        let client = self.client().await?;
+        client
+            .read(self.node.as_ref().and_then(Node::stored_vote))
+            .await
     }
 
     /// Registers for the result that the local replica produces when it applies the request.

@@ -7,6 +7,7 @@ pub(crate) mod batch_delay;
 pub(crate) mod batch_loop;
 pub(crate) mod clock;
 pub(crate) mod drafts;
+mod future_set;
 pub mod local_leader;
 pub(crate) mod marker;
 pub(crate) mod peer_clocks;

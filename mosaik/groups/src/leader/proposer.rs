@@ -136,7 +136,7 @@ pub(crate) enum ReplyTo {
     /// A caller on this node.
     Local(oneshot::Sender<SubmitResult>),
     /// A remote caller, through its request stream.
-    Stream(Responder<(LogId, ItemReply)>),
+    Stream(Responder),
     /// Another destination, and the spans that end with the result.
     Traced(Box<(Self, CommandSpans)>),
 }

@@ -1,14 +1,20 @@
 //! Serves the request stream of a member or client. The other end is
 //! [`leader_client`](crate::client::leader_client).
 //!
-//! Each request gets a `Responder`, which routes the response back to the stream. The responder
+//! Each item gets a `Responder`, which routes the response back to the stream. The responder
 //! travels with its item through the proposer, so the server needs no future for each of thousands
-//! of items.
+//! of items. A read is a future that the stream's own task polls.
 
-use std::{future::pending, marker::PhantomData, pin::pin, sync::Arc, time::Duration};
+use std::{
+    future::{pending, poll_fn, ready},
+    pin::pin,
+    sync::Arc,
+    task::Poll,
+    time::Duration,
+};
 
 use bytes::Bytes;
-use futures::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
+use futures::{FutureExt as _, future::BoxFuture};
 use mosaik_base::{rt, wire};
 use mosaik_net::{
     mesh::requests::{WRITE, reset_buffer},
@@ -16,16 +22,17 @@ use mosaik_net::{
 };
 use tokio::sync::mpsc::{self, error::TrySendError};
 
-use super::status_updates::StatusUpdates;
+use super::{future_set::FutureSet, status_updates::StatusUpdates};
 use crate::{
     machine::{Item, ItemReply},
     message::{
-        client::{Answer, GroupStatusUpdate, Unanswered},
+        client::{self, GroupStatusUpdate},
         request::{Request, Response},
-        result::SubmitError,
+        result::{ReadIndexResult, SubmitError, SubmitResult},
         traces::Traces,
     },
     proto::log_id::LogId,
+    storage::Vote,
 };
 
 /// Maximum number of requests in flight per stream.
@@ -46,75 +53,46 @@ pub(crate) trait RequestHandler: Send + Sync + 'static {
     /// results](crate::groups::machine::local_results) of applied items locally.
     const CLIENT_HAS_REPLICA: bool;
 
-    fn answer_submit(
-        self: &Arc<Self>,
-        item: Item,
-        traces: Traces,
-        responder: Responder<(LogId, ItemReply)>,
-    ) -> Work;
+    fn answer_submit(self: &Arc<Self>, item: Item, traces: Traces, responder: Responder) -> Work;
 
-    /// Responds with the read index. The default refuses, because clients have no log to apply.
-    fn answer_read(self: &Arc<Self>, responder: Responder<Option<u64>>) -> Work {
-        responder.respond(Err(SubmitError::Malformed));
-        None
+    /// Returns the read index. The default refuses, because clients have no log to apply.
+    fn answer_read(
+        self: Arc<Self>,
+        _vote: Option<Vote>,
+    ) -> impl Future<Output = ReadIndexResult> + Send {
+        ready(Err(SubmitError::Malformed))
     }
 
     /// Answers a query. The default refuses, because members query their own state.
     fn answer_query(
-        self: &Arc<Self>,
-        query: Bytes,
-        responder: Responder<Result<Answer, Unanswered>>,
-    ) -> Work {
-        drop(query);
-        responder.respond(Err(SubmitError::Malformed));
-        None
+        self: Arc<Self>,
+        _query: Bytes,
+    ) -> impl Future<Output = client::Answered> + Send {
+        ready(Err(SubmitError::Malformed))
     }
 }
 
-/// The payload of a successful response.
-pub(crate) trait Reply: Sized {
-    fn response(id: u64, result: Result<Self, SubmitError>) -> Response;
-}
-
-impl Reply for (LogId, ItemReply) {
-    fn response(id: u64, result: Result<Self, SubmitError>) -> Response {
-        Response::Submitted { id, result }
-    }
-}
-
-impl Reply for Option<u64> {
-    fn response(id: u64, result: Result<Self, SubmitError>) -> Response {
-        Response::Read { id, result }
-    }
-}
-
-impl Reply for Result<Answer, Unanswered> {
-    fn response(id: u64, result: Result<Self, SubmitError>) -> Response {
-        Response::Queried { id, result }
-    }
-}
-
-/// Sends the response to one request. If it is dropped unused, it responds with
+/// Sends the response to one item. If it is dropped unused, it responds with
 /// `SubmitError::Unknown`.
 #[derive(Debug)]
-pub(crate) struct Responder<T: Reply> {
+pub(crate) struct Responder {
     id: u64,
     size: usize,
     answers: Option<mpsc::Sender<Answered>>,
-    what: PhantomData<fn(T)>,
 }
 
 /// A response, and the size of its request in bytes.
 type Answered = (Response, usize);
 
-impl<T: Reply> Responder<T> {
-    pub(crate) fn respond(mut self, result: Result<T, SubmitError>) {
+impl Responder {
+    pub(crate) fn respond(mut self, result: SubmitResult) {
         self.put(result);
     }
 
-    fn put(&mut self, result: Result<T, SubmitError>) {
+    fn put(&mut self, result: SubmitResult) {
         if let Some(answers) = self.answers.take() {
-            let sent = answers.try_send((T::response(self.id, result), self.size));
+            let id = self.id;
+            let sent = answers.try_send((Response::Submitted { id, result }, self.size));
             // The stream may be closed. The channel is never full, because it has room for every
             // request in flight.
             debug_assert!(!matches!(sent, Err(TrySendError::Full(_))));
@@ -122,7 +100,7 @@ impl<T: Reply> Responder<T> {
     }
 }
 
-impl<T: Reply> Drop for Responder<T> {
+impl Drop for Responder {
     fn drop(&mut self) {
         self.put(Err(SubmitError::Unknown));
     }
@@ -133,8 +111,10 @@ struct Requests {
     count: usize,
     /// The total size of the requests, in bytes.
     held: usize,
-    /// The futures that some of the requests need to make progress.
-    work: FuturesUnordered<BoxFuture<'static, ()>>,
+    /// The futures that some of the items need to make progress.
+    work: FutureSet<()>,
+    /// The reads and queries.
+    reads: FutureSet<Answered>,
     /// Each request has one response, so this channel never holds more than `MAX_IN_FLIGHT`.
     answers: mpsc::Receiver<Answered>,
     respond: mpsc::Sender<Answered>,
@@ -146,7 +126,8 @@ impl Requests {
         Self {
             count: 0,
             held: 0,
-            work: FuturesUnordered::new(),
+            work: FutureSet::default(),
+            reads: FutureSet::default(),
             answers,
             respond,
         }
@@ -162,40 +143,49 @@ impl Requests {
         let size = request.size();
         self.count += 1;
         self.held += size;
-        let work = match request {
+        match request {
             Request::Submit { id, item, traces } => {
-                service.answer_submit(item, traces, self.responder(id, size))
+                let answers = Some(self.respond.clone());
+                let responder = Responder { id, size, answers };
+                if let Some(work) = service.answer_submit(item, traces, responder) {
+                    self.work.push(work);
+                }
             }
-            Request::Read { id } => service.answer_read(self.responder(id, size)),
-            Request::Query { id, query } => service.answer_query(query, self.responder(id, size)),
-        };
-        self.work.extend(work);
-    }
-
-    fn responder<T: Reply>(&self, id: u64, size: usize) -> Responder<T> {
-        Responder {
-            id,
-            size,
-            answers: Some(self.respond.clone()),
-            what: PhantomData,
+            Request::Read { id, vote } => {
+                let read = service.clone().answer_read(vote);
+                let respond = move |result| (Response::Read { id, result }, size);
+                self.reads.push(read.map(respond).boxed());
+            }
+            Request::Query { id, query } => {
+                let query = service.clone().answer_query(query);
+                let respond = move |result| (Response::Queried { id, result }, size);
+                self.reads.push(query.map(respond).boxed());
+            }
         }
     }
 
     /// Waits for the next response, and drives `work` in the meantime.
     async fn answered(&mut self) -> Response {
-        loop {
-            tokio::select! {
-                biased;
-                Some(answered) = self.answers.recv() => return self.end(answered),
-                Some(()) = self.work.next() => {}
-                else => pending().await,
+        let answered = poll_fn(|cx| {
+            loop {
+                if let Poll::Ready(Some(answered)) = self.answers.poll_recv(cx) {
+                    return Poll::Ready(answered);
+                }
+                if self.work.poll_next(cx).is_pending() {
+                    return self.reads.poll_next(cx);
+                }
             }
-        }
+        });
+        let answered = answered.await;
+        self.end(answered)
     }
 
-    /// Returns a response if one is ready.
+    /// Returns a response if one is ready. The caller must await `answered` afterwards, which renews the wakers.
     fn next_answered(&mut self) -> Option<Response> {
-        let answered = self.answers.try_recv().ok()?;
+        let answered = match self.answers.try_recv() {
+            Ok(answered) => answered,
+            Err(_) => poll_fn(|cx| self.reads.poll_next(cx)).now_or_never()?,
+        };
         Some(self.end(answered))
     }
 
@@ -300,7 +290,6 @@ async fn changed(updates: &mut Option<StatusUpdates>) -> GroupStatusUpdate {
 mod tests {
     use std::sync::Mutex;
 
-    use futures::FutureExt as _;
     use mosaik_base::rt::lock;
 
     use super::*;
@@ -309,30 +298,20 @@ mod tests {
     /// Holds the responders of submitted items, and answers a read with their count.
     #[derive(Debug, Default)]
     struct HoldingHandler {
-        responders: Mutex<Vec<Responder<(LogId, ItemReply)>>>,
+        responders: Mutex<Vec<Responder>>,
     }
 
     impl RequestHandler for HoldingHandler {
         const CLIENT_HAS_REPLICA: bool = true;
 
-        fn answer_submit(
-            self: &Arc<Self>,
-            _: Item,
-            _: Traces,
-            responder: Responder<(LogId, ItemReply)>,
-        ) -> Work {
+        fn answer_submit(self: &Arc<Self>, _: Item, _: Traces, responder: Responder) -> Work {
             lock(&self.responders).push(responder);
             None
         }
 
-        fn answer_read(self: &Arc<Self>, responder: Responder<Option<u64>>) -> Work {
-            let kept = self.clone();
-            let work = async move {
-                tokio::task::yield_now().await;
-                let count = lock(&kept.responders).len();
-                responder.respond(Ok(Some(count as u64)));
-            };
-            Some(work.boxed())
+        async fn answer_read(self: Arc<Self>, _: Option<Vote>) -> ReadIndexResult {
+            tokio::task::yield_now().await;
+            Ok(Some(lock(&self.responders).len() as u64))
         }
     }
 
@@ -362,7 +341,7 @@ mod tests {
                 },
             );
         }
-        in_flight.begin(&service, Request::Read { id: 4 });
+        in_flight.begin(&service, Request::Read { id: 4, vote: None });
         let query = Bytes::from_static(b"?");
         in_flight.begin(&service, Request::Query { id: 5, query });
         assert_eq!((in_flight.count, in_flight.held), (6, 401));

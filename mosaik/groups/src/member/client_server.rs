@@ -27,14 +27,13 @@ use crate::{
         request_server::{self, RequestHandler, Responder, Work},
         status_updates::StatusUpdates,
     },
-    machine::{Item, ItemReply, QueryError, layer::GLANCE, number},
+    machine::{Item, QueryError, layer::GLANCE, number},
     message::{
         client::{Answer, Answered, End, Hello, ServedSchema, Unanswered, Version, Welcome},
         request::Request,
         result::{SubmitError, SubmitResult},
         traces::Traces,
     },
-    proto::log_id::LogId,
     schema::{Selection, Selector},
 };
 
@@ -315,22 +314,12 @@ impl MemberRoute for Gateway {
 impl RequestHandler for Gateway {
     const CLIENT_HAS_REPLICA: bool = false;
 
-    fn answer_submit(
-        self: &Arc<Self>,
-        item: Item,
-        traces: Traces,
-        responder: Responder<(LogId, ItemReply)>,
-    ) -> Work {
+    fn answer_submit(self: &Arc<Self>, item: Item, traces: Traces, responder: Responder) -> Work {
         self.enqueue(item, traces, ReplyTo::Stream(responder))
     }
 
-    fn answer_query(
-        self: &Arc<Self>,
-        query: Bytes,
-        responder: Responder<Result<Answer, Unanswered>>,
-    ) -> Work {
-        let gateway = self.clone();
-        Some(async move { responder.respond(gateway.query(&query).await) }.boxed())
+    async fn answer_query(self: Arc<Self>, query: Bytes) -> Answered {
+        self.query(&query).await
     }
 }
 

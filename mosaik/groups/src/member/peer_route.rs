@@ -11,21 +11,32 @@ use crate::{
     client::{leader_watch::LeaderWatch, route::PeerRoute},
     message::peer::{GroupHeader, Kind},
     proto::founding::charter::CharterId,
+    raft::Node,
 };
 
-/// Creates the route to `leader`. `is_outside` says that this node is not in the Raft membership. It then gets no
+/// Creates the route to `leader`. Without `node`, this member is not in the Raft membership. It then gets no
 /// heartbeats, so it pings the leader to notice a broken connection.
 pub(super) fn to_leader(
     member: Arc<LocalMember>,
     charter_id: CharterId,
     leader: MemberId,
-    is_outside: bool,
+    node: Option<Node>,
     tasks: &Tasks,
 ) -> PeerRoute {
-    let watch = is_outside.then(|| watch_leader(member.clone(), leader, tasks));
+    let watch = node
+        .is_none()
+        .then(|| watch_leader(member.clone(), leader, tasks));
     let progress = member.shared().progress().clone();
     let dial = move |route_tasks| dial(member.clone(), charter_id, leader, route_tasks).boxed();
-    PeerRoute::new(charter_id, leader, Box::new(dial), progress, watch, tasks)
+    PeerRoute::new(
+        charter_id,
+        leader,
+        Box::new(dial),
+        progress,
+        watch,
+        node,
+        tasks,
+    )
 }
 
 fn watch_leader(member: Arc<LocalMember>, leader: MemberId, tasks: &Tasks) -> LeaderWatch {

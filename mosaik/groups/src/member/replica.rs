@@ -34,8 +34,8 @@ use crate::{
         supported_commands::{Pause, SupportedCommands},
     },
     machine::{
-        Item, ItemReply, Machine, QueryError, RestoreError, UsedCommands,
-        applied_index::AppliedIndex, image::Image,
+        Item, Machine, QueryError, RestoreError, UsedCommands, applied_index::AppliedIndex,
+        image::Image,
     },
     message::{
         result::{Declined, ReadIndexResult, SubmitError, SubmitResult},
@@ -48,10 +48,10 @@ use crate::{
         seal::SealedBy,
         timers::Timers,
     },
-    raft::{Applied, ChangeError, MachineStatus, Node, ReadError},
+    raft::{Applied, ChangeError, MachineStatus, Node, ReadError, Witness},
     schema::{Count, Selection, Switch},
     snapshot::store::SnapshotStore,
-    storage::GroupLog,
+    storage::{GroupLog, Vote},
 };
 
 /// How long a leader keeps commands out while its successor matches the last entries, besides the time that the
@@ -111,7 +111,7 @@ impl Raft {
         tasks: &Tasks,
     ) -> Self {
         let reading = node.clone();
-        let round = move || read_index(reading.clone());
+        let round = move || read_index(reading.clone(), None);
         let source = parts.checker.time_source();
         let clock = Clock::new(parts.me, parts.clocks.clone(), node.status(), source);
         let applied = &parts.applied;
@@ -582,8 +582,8 @@ impl Replica {
     }
 }
 
-async fn read_index(node: Node) -> ReadIndexResult {
-    match node.read_index().await {
+async fn read_index(node: Node, witness: Option<Witness>) -> ReadIndexResult {
+    match node.witnessed_index(witness).await {
         Ok(at) => Ok(Some(at.index)),
         Err(ReadError::NotLeader { leader }) => Err(SubmitError::NotLeader { leader }),
         Err(ReadError::NotConfirmed) => Err(SubmitError::NotLeader { leader: None }),
@@ -613,12 +613,7 @@ impl Forwarded {
 impl RequestHandler for Forwarded {
     const CLIENT_HAS_REPLICA: bool = true;
 
-    fn answer_submit(
-        self: &Arc<Self>,
-        item: Item,
-        traces: Traces,
-        responder: Responder<(LogId, ItemReply)>,
-    ) -> Work {
+    fn answer_submit(self: &Arc<Self>, item: Item, traces: Traces, responder: Responder) -> Work {
         if let Err(refusal) = self
             .replica
             .check_right(&item, &self.conn, &self.guarded, || true)
@@ -633,9 +628,17 @@ impl RequestHandler for Forwarded {
         leader.submit_for(item, &traces, ReplyTo::Stream(responder))
     }
 
-    fn answer_read(self: &Arc<Self>, responder: Responder<Option<u64>>) -> Work {
-        let replica = self.called().clone();
-        Some(async move { responder.respond(replica.read_index().await) }.boxed())
+    async fn answer_read(self: Arc<Self>, vote: Option<Vote>) -> ReadIndexResult {
+        let replica = self.called();
+        let node = replica.node().ok_or(NO_RAFT)?;
+        let member = self.from;
+        match vote {
+            // The vote counts only for the sender's own queries, so they get a round of their own.
+            Some(vote) if node.has_voter(&member) => {
+                read_index(node.clone(), Some(Witness { member, vote })).await
+            }
+            Some(_) | None => replica.read_index().await,
+        }
     }
 }
 

@@ -8,15 +8,16 @@ use super::{
     result::{ReadIndexResult, SubmitResult},
     traces::Traces,
 };
-use crate::machine::Item;
+use crate::{machine::Item, storage::Vote};
 
 /// A request from a member to the leader, or from a client to any member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
     /// Applies an item. `traces` has the contexts of its traced calls.
     Submit { id: u64, item: Item, traces: Traces },
-    /// Asks for the read index. Only members send this.
-    Read { id: u64 },
+    /// Asks for the read index. Only members send this. `vote` is the sender's stored vote, which it has read after
+    /// its queries had arrived.
+    Read { id: u64, vote: Option<Vote> },
     /// Runs a query. Only clients send this.
     Query { id: u64, query: Bytes },
 }

@@ -9,7 +9,7 @@ use futures::{
 };
 use mosaik_base::{error_text::ErrorText, id::MemberId};
 use openraft::{
-    EntryPayload, LinearizerOption, Precondition, Raft,
+    EntryPayload, LinearizerOption, Precondition, Raft, RaftState,
     errors::{ClientWriteError, Fatal, InitializeError, LinearizableReadError, RaftError},
     impls::ProgressResponder,
     metrics::{RaftDataMetrics, RaftMetrics, RaftServerMetrics},
@@ -38,6 +38,8 @@ use crate::{
 pub(super) type Proposed = OneshotReceiverOf<Types, ClientWriteResult<Types>>;
 /// The result of a read index request.
 pub(super) type Read = Result<ReadLogId<Types>, RaftError<Types, LinearizableReadError<Types>>>;
+/// A function that runs in openraft's own task, and sees its current state.
+pub(super) type Inspect = Box<dyn FnOnce(&RaftState<Types>) + Send>;
 
 /// A state machine that can provide an image of its state.
 pub(crate) trait SnapshotSource {
@@ -108,6 +110,9 @@ pub(super) trait DynRaft: fmt::Debug + Send + Sync + 'static {
 
     /// See [`Raft::get_read_log_id`].
     fn read(&self, option: LinearizerOption) -> BoxFuture<'_, Read>;
+
+    /// See [`Raft::external_request`].
+    fn inspect(&self, inspect: Inspect) -> BoxFuture<'_, Result<(), Fatal<Types>>>;
 
     /// Sends one heartbeat to every other member.
     fn heartbeat(&self) -> BoxFuture<'_, Result<(), Fatal<Types>>>;
@@ -262,6 +267,10 @@ where
             let (read, _applied) = self.raft.get_read_log_id(option).await?;
             Ok(read)
         })
+    }
+
+    fn inspect(&self, inspect: Inspect) -> BoxFuture<'_, Result<(), Fatal<Types>>> {
+        self.scope.boxed(self.raft.external_request(inspect))
     }
 
     fn heartbeat(&self) -> BoxFuture<'_, Result<(), Fatal<Types>>> {

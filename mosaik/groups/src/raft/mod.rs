@@ -6,13 +6,14 @@
 //! - [`clock`] changes openraft's timeouts while it runs.
 //! - [`log`] and [`machine`] adapt a group's log and replica. [`applied`] shows the replica's progress.
 //! - [`read_ahead`] limits the memory of entries that wait for the replica.
-//! - [`network`] sends requests over a node's connections, and `serve` answers them.
+//! - [`network`] sends requests over a node's [`connections`], and `serve` answers them.
 //! - [`pipeline`] carries entries, and [`snapshot`] carries snapshots. [`latest_stream`] chooses
 //!   between competing streams.
 //! - [`wire`] defines and validates the messages.
 //! - [`membership`] computes the entries of a membership change.
 //! - [`elections`] decides when a member may campaign, and [`favourite`] avoids split votes.
 //! - [`early_commit`] halves the messages that small groups need for a commit.
+//! - [`probes`] confirms a leader for a read with as few messages as possible.
 //! - [`compact`] triggers snapshots, [`snapshot_builder`] writes them, and [`rewrite`] replaces a damaged snapshot.
 //! - [`power_cut`] restricts votes after a power cut, and [`contradiction`] notices lost entries.
 //! - [`disk_watch`] keeps a member with a stuck disk from acknowledging heartbeats.
@@ -24,6 +25,7 @@ mod backlog;
 mod clock;
 mod commit_delay;
 mod compact;
+mod connections;
 mod contradiction;
 mod disk_watch;
 mod dyn_raft;
@@ -45,6 +47,7 @@ mod network;
 mod node;
 mod pipeline;
 mod power_cut;
+mod probes;
 mod queues;
 mod read_ahead;
 mod rewrite;
@@ -59,12 +62,14 @@ mod types;
 mod wire;
 
 pub(crate) use applied::{Applied, Progress as MachineStatus};
+pub(crate) use connections::{MemberConnections, OpenStreamError, Purpose};
 pub(crate) use contradiction::{Contradiction, can_share_log};
 pub(crate) use log::RaftLog;
 pub(crate) use machine::RaftMachine;
-pub(crate) use network::{MemberConnections, OpenStreamError, Purpose, Slots};
+pub(crate) use network::Slots;
 pub use node::Node;
 pub(crate) use node::{ChangeError, Config, ProposeError, Proposed, ReadError};
+pub(crate) use probes::Witness;
 pub(crate) use serve::serve;
 pub(crate) use status::{Role, Status};
 pub(crate) use types::{Proposal, peers_of_membership};

@@ -8,17 +8,14 @@
 //!   allowed.
 //! - A vote, pre-vote or leadership transfer times out after the minimum election timeout.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use futures::{
     FutureExt as _, Stream, StreamExt as _,
     future::BoxFuture,
     stream::{self, BoxStream},
 };
-use mosaik_base::{
-    id::MemberId,
-    rt::{self, Instant},
-};
+use mosaik_base::{id::MemberId, rt};
 use mosaik_net::transport::{CloseCode, Link, LinkError, RecvHalf, SendHalf};
 use openraft::{
     EmptyNode, OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2,
@@ -30,11 +27,11 @@ use openraft::{
     },
     type_config::alias::SnapshotOf,
 };
-use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
 use super::{
     backlog::{Backlog, Backlogs},
+    connections::{MemberConnections, OpenStreamError, Purpose},
     favourite::Candidate,
     heartbeat::Heartbeat,
     log_filter::LogFilter,
@@ -53,48 +50,6 @@ use crate::{
 const MIN_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum back-off before an unreachable member is retried.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
-
-/// The purpose of a Raft stream. The opening side writes it into the stream header.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Purpose {
-    /// Entries from a leader, pipelined.
-    Append,
-    /// Heartbeats of a leader.
-    Heartbeat,
-    /// One vote, pre-vote or leadership transfer.
-    Call,
-    /// One snapshot.
-    Snapshot,
-}
-
-/// Connections to the other members of a group.
-pub(crate) trait MemberConnections: fmt::Debug + Send + Sync + 'static {
-    /// Opens a stream to exactly that member incarnation, and writes the stream header (group,
-    /// charter id, from, to, purpose).
-    fn open(
-        &self,
-        to: MemberId,
-        purpose: Purpose,
-    ) -> BoxFuture<'static, Result<(SendHalf, RecvHalf), OpenStreamError>>;
-
-    /// The smoothed round-trip time to the member, if known.
-    fn rtt(&self, to: MemberId) -> Option<Duration>;
-
-    /// When a message last arrived from the member's node, if there is a connection.
-    fn last_contact(&self, from: MemberId) -> Option<Instant>;
-}
-
-/// Why a stream to a member could not be opened.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub(crate) enum OpenStreamError {
-    /// Needs no action: the member is retried for as long as it is in the group.
-    #[error("there is no connection to this incarnation of the member")]
-    Down,
-    /// The connection broke while the stream was opened.
-    #[error(transparent)]
-    Link(#[from] LinkError),
-}
 
 /// Maximum number of pre-votes in flight per node. If more groups lose their leaders, they elect a
 /// few at a time. Electing all at once would make the elections time out.

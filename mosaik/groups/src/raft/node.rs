@@ -24,22 +24,24 @@ use openraft::{
     },
     storage::RaftStateMachine,
 };
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::{
     applied::Applied,
     backlog::Backlogs,
     clock::Scope,
     compact,
-    dyn_raft::{self, DynRaft, ScopedRaft, SnapshotSource},
+    connections::MemberConnections,
+    dyn_raft::{self, DynRaft, Inspect, ScopedRaft, SnapshotSource},
     heartbeat::{Heartbeat, run_election_backoff, run_heartbeats},
     intake::Intake,
     last_contact::SentAt,
     latest_stream::LatestWins,
     log::RaftLog,
     membership,
-    network::{MemberConnections, Network, NetworkContext, Slots},
+    network::{Network, NetworkContext, Slots},
     power_cut::{self, Caution},
+    probes::{Probes, Witness},
     rewrite, runtime,
     serve::Server,
     status::{self, Role, Status, StatusChannels},
@@ -55,7 +57,7 @@ use crate::{
         timing::Timing,
     },
     snapshot::{format::Snapshot, store::SnapshotStore},
-    storage::{LogId, MAX_PAYLOAD},
+    storage::{LogId, MAX_PAYLOAD, Vote},
 };
 
 /// Maximum number of entries per replication request.
@@ -145,6 +147,7 @@ struct Inner {
     facts: watch::Receiver<Status>,
     is_steady: watch::Sender<bool>,
     heartbeat: Arc<Heartbeat>,
+    probes: Arc<Probes>,
     pending: Arc<Semaphore>,
     /// Runs openraft without its state machine, the upkeep, and the streams from a leader.
     bundle: Bundle,
@@ -260,6 +263,7 @@ impl Node {
         let ask = move |voter| network.clone().last_of(voter);
         bundle.spawn(power_cut::survey(caution, me, status.clone(), ask));
         let inner = Inner {
+            probes: Arc::new(Probes::new(me, server.connections.clone(), &tasks)),
             server,
             status,
             facts,
@@ -388,14 +392,57 @@ impl Node {
     ///
     /// Each call confirms leadership with a majority, so the caller should batch reads.
     pub async fn read_index(&self) -> Result<LogId, ReadError> {
+        self.witnessed_index(None).await
+    }
+
+    /// Like `read_index`, but `witness` counts towards the majority. The index then covers the writes that were acknowledged
+    /// before the witness read its vote, so it must serve no other query.
+    pub(crate) async fn witnessed_index(
+        &self,
+        witness: Option<Witness>,
+    ) -> Result<LogId, ReadError> {
         // Any entry that a follower has committed early is already in this log.
         let may_commit_early = self.inner.heartbeat.early_commit.may_know_first();
         let held = may_commit_early.then(|| self.server().log.last()).flatten();
-        let upto = self.confirmed_index().await?;
+        let upto = match self.probed_index(witness).await {
+            Some(upto) => upto,
+            // Boxed here and below, so that the usual read has a small future.
+            None => Box::pin(self.confirmed_index()).await?,
+        };
         match held {
-            Some(held) => self.committed(held, upto).await,
-            None => Ok(upto),
+            Some(held) if held > upto => Box::pin(self.committed(held, upto)).await,
+            Some(_) | None => Ok(upto),
         }
+    }
+
+    /// Returns the leader's commit index, if [probes](super::probes) confirm its leadership.
+    async fn probed_index(&self, witness: Option<Witness>) -> Option<LogId> {
+        self.inner.heartbeat.ask();
+        if self.inner.heartbeat.is_silent() {
+            return None;
+        }
+        let probes = self.inner.probes.clone();
+        let (confirmed, index) = oneshot::channel();
+        let confirm: Inspect = Box::new(move |state| probes.confirm(state, witness, confirmed));
+        self.core().inspect(confirm).await.ok()?;
+        index.await.ok()
+    }
+
+    /// The vote in this member's log, which has every vote before it is granted. Returns `None` once the member has stopped.
+    pub(crate) fn stored_vote(&self) -> Option<Vote> {
+        let vote = self.server().log.stored().vote();
+        // After a stop, the member may vote through another handle of the log, or under another charter.
+        if self.inner.tasks.is_cancelled() {
+            return None;
+        }
+        vote
+    }
+
+    /// Whether the published membership has `member` as a voter.
+    pub(crate) fn has_voter(&self, member: &MemberId) -> bool {
+        let status = self.inner.status.borrow();
+        let membership = status.membership.as_ref();
+        membership.is_some_and(|membership| membership.votes(member))
     }
 
     /// Waits until both `held` and `upto` are committed, and returns the last committed entry.
@@ -418,7 +465,7 @@ impl Node {
         self.timing().election_max.saturating_mul(2)
     }
 
-    /// Returns the leader's commit index, after a majority has confirmed its leadership.
+    /// Returns the leader's commit index, after a majority has acknowledged a round of heartbeats.
     async fn confirmed_index(&self) -> Result<LogId, ReadError> {
         self.inner.heartbeat.ask();
         if self.inner.heartbeat.is_silent() {

@@ -31,6 +31,7 @@ use tokio::sync::mpsc;
 
 use super::{
     backlog::Backlogs,
+    connections::{MemberConnections, Purpose},
     contradiction::Contradiction,
     dyn_raft::DynRaft,
     favourite::Candidate,
@@ -38,15 +39,14 @@ use super::{
     intake::Intake,
     latest_stream::LatestWins,
     log::RaftLog,
-    network::{MemberConnections, Purpose},
     node::Node,
     pipeline::{MAX_IN_FLIGHT, MAX_IN_FLIGHT_BYTES},
     power_cut::Caution,
     snapshot,
     types::{self, EntryError, Types},
     wire::{
-        ANSWER_FRAME, Answer, Append, CALL_FRAME, Call, CallAnswer, Offer, ProtocolViolation,
-        RECEIVING, TermAndCommit,
+        ANSWER_FRAME, Answer, Append, CALL_FRAME, Call, CallAnswer, Offer, Probe, ProbeAnswer,
+        ProtocolViolation, RECEIVING, TermAndCommit,
     },
 };
 use crate::{
@@ -82,6 +82,7 @@ pub(crate) async fn serve(
     match purpose {
         Purpose::Append | Purpose::Heartbeat => serve_entries(server, purpose, from, opened).await,
         // Boxed, so that the long-lived streams of entries do not reserve their memory.
+        Purpose::Probe => Box::pin(serve_probes(node, from, opened)).await,
         Purpose::Call => Box::pin(serve_call(server, from, opened)).await,
         Purpose::Snapshot => Box::pin(snapshot::serve(server, from, opened)).await,
     }
@@ -97,8 +98,8 @@ pub(super) struct Server {
     pub(super) log: RaftLog,
     pub(super) store: SnapshotStore,
     pub(super) progress: Option<Arc<AppliedIndex>>,
-    /// Admits one entry stream and one heartbeat stream per sender, and one snapshot stream in
-    /// total.
+    /// Admits one stream each of entries, heartbeats and probes per sender, and one snapshot
+    /// stream in total.
     pub(super) turns: LatestWins<(Purpose, MemberId)>,
     /// Closed before an orderly stop. The member then takes no further entries, but still learns of commits.
     pub(super) intake: Intake,
@@ -599,6 +600,41 @@ fn request(append: Append) -> Result<AppendEntriesRequest<Types>, ProtocolViolat
         leader_commit: append.committed.map(types::raft_log_id),
         entries: entries.map_err(|error| ProtocolViolation::Membership(error.to_string()))?,
     })
+}
+
+/// Answers a leader's [probes](super::probes) with this member's stored vote.
+async fn serve_probes(node: &Node, from: MemberId, opened: Opened) -> Result<(), ServeError> {
+    let Link { tx, mut rx } = Link::<(), Probe>::resume(opened, ANSWER_FRAME);
+    let mut tx = tx.into_half();
+    let Some(turn) = node.server().turns.take((Purpose::Probe, from)).await else {
+        return end(tx, Err(ServeError::Superseded)).await;
+    };
+    let answered = tokio::select! {
+        biased;
+        () = turn.superseded() => Err(ServeError::Superseded),
+        answered = answer_probes(node, &mut tx, &mut rx) => answered,
+    };
+    end(tx, answered).await
+}
+
+async fn answer_probes(
+    node: &Node,
+    tx: &mut SendHalf,
+    rx: &mut LinkReceiver<Probe>,
+) -> Result<(), ServeError> {
+    loop {
+        let probe = tokio::select! {
+            biased;
+            probe = rx.recv() => probe?,
+            error = tx.upkeep() => return Err(error.into()),
+        };
+        let Some(Probe { number }) = probe else {
+            return Ok(());
+        };
+        let vote = node.stored_vote().ok_or(ServeError::Stopped)?;
+        let frame = encode_frame(&ProbeAnswer { number, vote }, ANSWER_FRAME);
+        tx.write_all(&frame.map_err(LinkError::from)?).await?;
+    }
 }
 
 async fn serve_call(

@@ -21,7 +21,8 @@ use openraft::{
 };
 
 use super::{
-    network::{CallError, NetworkContext, Purpose, open},
+    connections::Purpose,
+    network::{CallError, NetworkContext, open},
     serve::{self, Opened, ServeError, Server},
     types::{self, RaftVote, Types},
     wire::{self, CHUNK_FRAME, OFFER_FRAME, Offer, OfferAnswer, ProtocolViolation, RECEIVING},

@@ -26,7 +26,7 @@ pub(super) const FULL_FRAME: usize = 1024 * 1024;
 const COPY_BELOW: usize = 8 * 1024;
 /// Maximum number of bytes per stream write.
 const STEP: usize = 256 * 1024;
-/// Largest frame that answers a request, in bytes.
+/// Largest frame that answers a request or carries a probe, in bytes.
 pub(super) const ANSWER_FRAME: usize = 1024;
 /// Largest frame of a call, in bytes.
 pub(super) const CALL_FRAME: usize = 1024;
@@ -86,6 +86,19 @@ pub(super) enum Answer {
     /// A keep-alive: the disk keeps up, and further entries are arriving over a slow link. Does not
     /// complete a request.
     Receiving,
+}
+
+/// Asks a follower for its stored vote. The probes of a stream are numbered from 1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Probe {
+    pub(super) number: u64,
+}
+
+/// The vote that a follower held after the probe with this number had arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ProbeAnswer {
+    pub(super) number: u64,
+    pub(super) vote: Vote,
 }
 
 /// A call that is answered once.

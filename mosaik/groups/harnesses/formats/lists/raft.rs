@@ -10,7 +10,9 @@ use mosaik_base::{
 use crate::{
     raft::{
         types,
-        wire::{Answer, Append, Call, CallAnswer, Offer, OfferAnswer, Outgoing},
+        wire::{
+            Answer, Append, Call, CallAnswer, Offer, OfferAnswer, Outgoing, Probe, ProbeAnswer,
+        },
     },
     storage::{Kind, LogId, Record, Vote},
 };
@@ -21,6 +23,8 @@ pin_types! {
     "raft/answer to a call": CallAnswer,
     "raft/offer of a snapshot": Offer,
     "raft/answer to an offer": OfferAnswer,
+    "raft/probe": Probe,
+    "raft/answer to a probe": ProbeAnswer,
 }
 
 pin_layouts! {

@@ -307,9 +307,8 @@ impl Running {
             if leader == replica.me() {
                 return replica.local_leader().cloned().map(LeaderRoute::Local);
             }
-            let is_outside = replica.node().is_none();
-            let route =
-                peer_route::to_leader(member.clone(), charter_id, leader, is_outside, tasks);
+            let node = replica.node().cloned();
+            let route = peer_route::to_leader(member.clone(), charter_id, leader, node, tasks);
             Some(LeaderRoute::Peer(Arc::new(route)))
         }));
     }

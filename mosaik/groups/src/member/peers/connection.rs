@@ -86,11 +86,11 @@ impl PeerConnection {
         self.connection.stable_id() == connection.stable_id()
     }
 
-    /// Lets the streams of entries and of forwarded calls move to TCP. Both ends call this after the header.
+    /// Lets the streams of entries, of probes and of forwarded calls move to TCP. Both ends call this after the header.
     /// Heartbeats and votes stay on QUIC, so a stalled socket causes no election.
     pub(crate) fn carry(&self, kind: &Kind, halves: Halves) -> Halves {
         match kind {
-            Kind::Raft(Purpose::Append) | Kind::Forward => self.carry_bulk(halves),
+            Kind::Raft(Purpose::Append | Purpose::Probe) | Kind::Forward => self.carry_bulk(halves),
             _ => halves,
         }
     }
