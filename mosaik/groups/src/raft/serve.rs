@@ -80,7 +80,14 @@ pub(crate) async fn serve(
         return Err(ServeError::Myself);
     }
     match purpose {
-        Purpose::Append | Purpose::Heartbeat => serve_entries(server, purpose, from, opened).await,
+        Purpose::Append | Purpose::Heartbeat => {
+            // In Raft's own task, a request and its answer need no hand-over between tasks.
+            let member = node.clone();
+            let serving =
+                async move { serve_entries(member.server(), purpose, from, opened).await };
+            let served = node.bundle().run(serving.boxed()).await;
+            served.unwrap_or(Err(ServeError::Stopped))
+        }
         // Boxed, so that the long-lived streams of entries do not reserve their memory.
         Purpose::Probe => Box::pin(serve_probes(node, from, opened)).await,
         Purpose::Call => Box::pin(serve_call(server, from, opened)).await,
