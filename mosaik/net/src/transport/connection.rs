@@ -381,6 +381,14 @@ impl RecvHalf {
         }
     }
 
+    /// Whether the data arrives over TCP.
+    pub(super) fn is_tcp(&mut self) -> bool {
+        match self {
+            Self::Layered(layer) => layer.is_tcp(),
+            _ => false,
+        }
+    }
+
     /// Asks the peer to stop sending.
     pub fn stop(&mut self, code: CloseCode) {
         match self {

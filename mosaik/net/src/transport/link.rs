@@ -190,10 +190,7 @@ impl<T> LinkReceiver<T> {
 
     /// Whether the frames arrive over TCP.
     pub fn is_tcp(&mut self) -> bool {
-        match &mut self.half {
-            RecvHalf::Layered(layer) => layer.is_tcp(),
-            _ => false,
-        }
+        self.half.is_tcp()
     }
 
     /// Whether a part of the next frame has arrived.

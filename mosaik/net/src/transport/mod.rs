@@ -16,10 +16,12 @@
 //!
 //! [`routes`] keeps iroh's dials away from dead relays, and [`connections`] from dead paths.
 //! On a direct path of iroh, the data of a busy stream can move to [`tcp`].
+//! The streams of many groups send their small writes together, as [`Channels`].
 
 mod admission;
 mod alpn;
 mod causes;
+mod channels;
 mod close;
 mod connection;
 mod connections;
@@ -47,6 +49,7 @@ pub use endpoint::{BindError, ConnectError};
 
 pub use admission::Identity;
 pub use alpn::Alpn;
+pub use channels::Channels;
 pub use connection::{Closed, Connection, RecvHalf, SendHalf};
 pub use endpoint::{CarrierConfig, Config, Endpoint};
 pub(crate) use endpoint::{Incoming, NotAdmitted};

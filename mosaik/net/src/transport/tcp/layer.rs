@@ -11,27 +11,33 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
+use mosaik_base::rt::lock;
 
-use super::{
-    receiver::Receiver,
-    sender::{FALLBACK_PAUSE, Sender},
-};
+use super::{receiver::Receiver, sender::Sender};
 use crate::transport::{
     CloseCode, Halves, LinkError, RecvHalf, SendHalf,
     connection::{RecvLayer, SendLayer},
 };
 
 pub(super) fn halves(sender: Sender, receiver: Receiver) -> Halves {
-    let send = SendHalf::Layered(Box::new(Exclusive(sender.into())));
-    let recv = RecvHalf::Layered(Box::new(Exclusive(receiver.into())));
+    let send = SendHalf::Layered(Box::new(Exclusive::new(sender)));
+    let recv = RecvHalf::Layered(Box::new(Exclusive::new(receiver)));
     (send, (recv, BytesMut::new()))
 }
 
-/// Makes a value `Sync`. The mutex is never locked.
-struct Exclusive<T>(Mutex<T>);
+/// Makes a value `Sync`. Nobody ever waits for the mutex.
+pub(in crate::transport) struct Exclusive<T>(Mutex<T>);
 
 impl<T> Exclusive<T> {
-    fn get(&mut self) -> &mut T {
+    pub(in crate::transport) fn new(value: T) -> Self {
+        Self(Mutex::new(value))
+    }
+
+    pub(in crate::transport) fn peek<R>(&self, look: impl FnOnce(&T) -> R) -> R {
+        look(&lock(&self.0))
+    }
+
+    pub(in crate::transport) fn get(&mut self) -> &mut T {
         self.0.get_mut().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -48,7 +54,7 @@ impl SendLayer for Exclusive<Sender> {
     }
 
     fn longest_pause(&self) -> Duration {
-        FALLBACK_PAUSE
+        self.peek(Sender::longest_pause)
     }
 
     fn finish(&mut self) -> BoxFuture<'_, Result<(), LinkError>> {

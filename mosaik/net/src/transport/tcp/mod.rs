@@ -37,7 +37,10 @@ mod tls;
 mod unconfirmed;
 
 pub use carrier::TcpCarrier;
+pub(super) use layer::Exclusive;
 #[cfg(any(test, feature = "test-support"))]
 pub use pipes::with_stalling_sockets;
+#[cfg(test)]
+pub(super) use pipes::{below, over_faulty_sockets};
 pub use receiver::Receiver;
 pub use sender::Sender;

@@ -44,6 +44,20 @@ pub(super) enum Fault {
     Mutes(u64),
 }
 
+#[cfg(test)]
+impl Fault {
+    pub(super) fn random() -> Self {
+        match below(8) {
+            0 => Self::None,
+            1 => Self::Blocked,
+            2 => Self::HalfOpen,
+            3 | 4 => Self::Closes(below(30_000)),
+            5 | 6 => Self::Stalls(below(30_000)),
+            _ => Self::Mutes(below(30)),
+        }
+    }
+}
+
 /// Both ends of a route whose sockets are pipes.
 #[derive(Clone)]
 pub(super) struct Pipes {
@@ -65,6 +79,13 @@ impl Pipes {
             size: Arc::default(),
             sockets: Semaphore::new(SOCKETS).into(),
         }
+    }
+
+    /// Lets one end of a stream move to these pipes.
+    fn carry(&self, (send, recv): Halves) -> Halves {
+        let sender = Sender::new(send, Some(Box::new(self.clone())));
+        let receiver = Receiver::new(recv, Some(Box::new(self.clone())));
+        layer::halves(sender, receiver)
     }
 }
 
@@ -136,8 +157,15 @@ impl Route for Pipes {
     }
 }
 
-pub(super) fn below(limit: u64) -> u64 {
+pub(in crate::transport) fn below(limit: u64) -> u64 {
     rt::random_u64() % limit
+}
+
+/// Lets both ends of a stream move to sockets that fail at random.
+#[cfg(test)]
+pub(in crate::transport) fn over_faulty_sockets(ends: [Halves; 2]) -> [Halves; 2] {
+    let pipes = Pipes::new(Fault::random);
+    ends.map(|end| pipes.carry(end))
 }
 
 /// Runs `scenario` in virtual time with both ends of a stream, whose sockets all stall after 200 bytes.
@@ -146,11 +174,8 @@ pub fn with_stalling_sockets(scenario: impl AsyncFnOnce(Halves, Halves)) {
         let [memory, _] = carriers();
         let (_a, _b, _out, near, _back, far) = streams(memory).await;
         let pipes = Pipes::new(|| Fault::Stalls(200));
-        let [near, far] = [near, far].map(|(send, recv)| {
-            let sender = Sender::new(send, Some(Box::new(pipes.clone())));
-            let receiver = Receiver::new((recv, BytesMut::new()), Some(Box::new(pipes.clone())));
-            layer::halves(sender, receiver)
-        });
+        let [near, far] =
+            [near, far].map(|(send, recv)| pipes.carry((send, (recv, BytesMut::new()))));
         Box::pin(scenario(near, far)).await;
         // Each direction makes a second offer only after its first socket has stalled.
         assert!(rt::lock(&pipes.listeners).len() >= 4);

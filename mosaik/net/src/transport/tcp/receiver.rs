@@ -74,13 +74,22 @@ impl Receiver {
 
     /// Waits for data and appends it to `buffer`. Returns zero at the end of the stream. Cancel-safe.
     pub async fn read_buf(&mut self, buffer: &mut BytesMut) -> Result<usize, LinkError> {
+        self.read_up_to(buffer, usize::MAX).await
+    }
+
+    /// Like `read_buf`, but reads at most `limit` bytes, which must not be zero.
+    pub(in crate::transport) async fn read_up_to(
+        &mut self,
+        buffer: &mut BytesMut,
+        limit: usize,
+    ) -> Result<usize, LinkError> {
         buffer.reserve(1);
         loop {
-            if let len @ 1.. = self.take_input(buffer)? {
+            if let len @ 1.. = self.take_input(buffer, limit)? {
                 return Ok(len);
             }
             if self.remaining > 0 && self.repeated == 0 {
-                let limit = usize::try_from(self.remaining).unwrap_or(usize::MAX);
+                let limit = self.remaining.min(limit as u64) as usize;
                 let len = tokio::select! {
                     biased;
                     never = poll_fn(|cx| self.state.poll_paused(cx, self.route.as_deref())) => never,
@@ -101,7 +110,7 @@ impl Receiver {
             };
             tokio::select! {
                 biased;
-                len = poll_fn(|cx| self.state.poll_read(cx, buffer, self.route.as_deref())) => return Ok(len),
+                len = poll_fn(|cx| self.state.poll_read(cx, buffer, limit, self.route.as_deref())) => return Ok(len),
                 read = frames => if read? == 0 {
                     return Ok(0);
                 },
@@ -123,16 +132,21 @@ impl Receiver {
         self.state = State::Quic;
     }
 
-    /// Handles all complete frames in `input`. Returns the number of bytes appended to `buffer`.
-    fn take_input(&mut self, buffer: &mut BytesMut) -> Result<usize, LinkError> {
+    /// Handles the complete frames in `input`. Returns the number of bytes appended to `buffer`, at most `limit`.
+    fn take_input(&mut self, buffer: &mut BytesMut, limit: usize) -> Result<usize, LinkError> {
         let before = buffer.len();
         loop {
-            let len = self.remaining.min(self.input.len() as u64);
+            let room = (limit - (buffer.len() - before)) as u64;
+            let available = self.remaining.min(self.input.len() as u64);
+            let len = available.min(self.repeated.saturating_add(room));
             let skipped = self.repeated.min(len);
             buffer.extend_from_slice(&self.input[skipped as usize..len as usize]);
             self.input.advance(len as usize);
             self.remaining -= len;
             self.repeated -= skipped;
+            if self.remaining > 0 {
+                return Ok(buffer.len() - before);
+            }
             match Frame::split_front(&mut self.input)? {
                 Some(frame) => self.handle(frame)?,
                 None => return Ok(buffer.len() - before),
@@ -189,10 +203,11 @@ impl State {
         &mut self,
         cx: &mut Context<'_>,
         buffer: &mut BytesMut,
+        limit: usize,
         route: Option<&dyn Route>,
     ) -> Poll<usize> {
         if let Self::Tcp(reader) = self {
-            match ready!(reader.poll_read(cx, buffer)) {
+            match ready!(reader.poll_read(cx, buffer, limit)) {
                 Ok(len) => return Poll::Ready(len),
                 Err(error) => self.close(&error, route),
             }

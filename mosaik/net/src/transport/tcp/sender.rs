@@ -8,6 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use mosaik_base::rt::Instant;
 use tracing::{debug, info};
 
@@ -20,7 +21,7 @@ use super::{
 use crate::transport::{CloseCode, LinkError, SendHalf};
 
 /// The longest pause that a stalled socket causes, at round-trip times up to 50 ms.
-pub(super) const FALLBACK_PAUSE: Duration = Duration::from_secs(1);
+const FALLBACK_PAUSE: Duration = Duration::from_secs(1);
 
 /// Writes a byte stream to QUIC or to TCP. Between writes, its owner must await
 /// [`drive`](Self::drive).
@@ -63,8 +64,16 @@ impl Sender {
         matches!(self.state, State::Tcp(_))
     }
 
+    /// How long a change of carrier can hold data back.
+    pub(in crate::transport) fn longest_pause(&self) -> Duration {
+        match self.route {
+            Some(_) => FALLBACK_PAUSE,
+            None => Duration::ZERO,
+        }
+    }
+
     /// Whether `drive` can complete before the next write.
-    pub(super) fn has_steps(&self) -> bool {
+    pub(in crate::transport) fn has_steps(&self) -> bool {
         !matches!(self.state, State::Quic) || !self.backlog.is_empty()
     }
 
@@ -106,6 +115,14 @@ impl Sender {
         self.fall_back(SocketEnd::Unused)?;
         self.half.write_chunks(&mut self.backlog).await?;
         self.half.finish().await
+    }
+
+    /// Gives the unconfirmed data and `chunk` to QUIC, as far as QUIC takes them without a wait. For a destructor.
+    pub(in crate::transport) fn write_last(&mut self, chunk: Bytes) -> Result<(), LinkError> {
+        self.fall_back(SocketEnd::Unused)?;
+        self.queue(&mut vec![chunk])?;
+        let written = self.half.write_chunks(&mut self.backlog).now_or_never();
+        written.unwrap_or(Err(LinkError::Truncated))
     }
 
     /// Aborts the stream. Undelivered data is lost.

@@ -44,15 +44,17 @@ impl SocketReader {
         self.received
     }
 
-    /// Fills the spare capacity of `buffer`. On error, `buffer` is unchanged.
+    /// Fills the spare capacity of `buffer`, with at most `limit` bytes. On error, `buffer` is unchanged.
     pub(super) fn poll_read(
         &mut self,
         cx: &mut Context<'_>,
         buffer: &mut BytesMut,
+        limit: usize,
     ) -> Poll<io::Result<usize>> {
         while self.poll_confirm(cx, false)?.is_ready() {}
         let mut total = 0;
-        while buffer.len() < buffer.capacity() {
+        let room = limit.min(buffer.capacity() - buffer.len());
+        while total < room {
             let stream = self.socket.stream.as_mut();
             let input = match self.reads.poll(cx, |cx| stream.poll_fill_buf(cx)) {
                 Poll::Ready(Ok(input)) if !input.is_empty() => input,
@@ -62,7 +64,7 @@ impl SocketReader {
                     return other.map(|result| result.and(Err(ErrorKind::UnexpectedEof.into())));
                 }
             };
-            let len = input.len().min(buffer.capacity() - buffer.len());
+            let len = input.len().min(room - total);
             buffer.extend_from_slice(&input[..len]);
             self.socket.stream.as_mut().consume(len);
             total += len;

@@ -68,17 +68,9 @@ async fn read_all(receiver: &mut Receiver) -> Result<BytesMut, LinkError> {
 #[test]
 #[ignore = "long"]
 fn bytes_arrive_once_and_in_order_under_any_fault() {
-    let fault = || match below(8) {
-        0 => Fault::None,
-        1 => Fault::Blocked,
-        2 => Fault::HalfOpen,
-        3 | 4 => Fault::Closes(below(30_000)),
-        5 | 6 => Fault::Stalls(below(30_000)),
-        _ => Fault::Mutes(below(30)),
-    };
     let mut fallbacks = 0;
     for seed in 0..60 {
-        with_pipes(seed, fault, async |mut sender, mut receiver, _| {
+        with_pipes(seed, Fault::random, async |mut sender, mut receiver, _| {
             let data: Bytes = (0..below(60_000) as u32)
                 .flat_map(u32::to_le_bytes)
                 .collect();
@@ -100,11 +92,13 @@ fn bytes_arrive_once_and_in_order_under_any_fault() {
                 let mut buffer = BytesMut::new();
                 loop {
                     let patience = Duration::from_millis(1 + below(100));
-                    match rt::timeout(patience, receiver.read_buf(&mut buffer))
+                    let limit = 1 << below(16);
+                    match rt::timeout(patience, receiver.read_up_to(&mut buffer, limit))
                         .await
                         .map(Result::unwrap)
                     {
                         Ok(0) => return buffer,
+                        Ok(len) => assert!(len <= limit),
                         Err(_) if below(100) == 0 => {
                             rt::sleep(Duration::from_millis(below(4000))).await
                         }
