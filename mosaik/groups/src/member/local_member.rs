@@ -368,9 +368,7 @@ impl LocalMember {
             .peer_session(&header.to)
             .ok_or(LinkError::Truncated)?
             .conn;
-        let kind = header.kind.clone();
-        let halves = Header::Group(header).open(&conn.connection).await?;
-        Ok(conn.carry(&kind, halves))
+        conn.open(Header::Group(header)).await
     }
 
     pub fn admin_permits(&self) -> &Semaphore {

@@ -40,7 +40,7 @@ pub enum Header {
     Control,
     /// A stream of a group.
     Group(GroupHeader),
-    /// Commands and queries of a client, which has no peer session. The stream may move to TCP.
+    /// Commands and queries of a client, which has no peer session.
     Client {
         group: GroupId,
         /// Whether the client converts its calls to the member's schema.
@@ -63,9 +63,33 @@ pub enum Header {
     Operator { proof: Option<[u8; 32]> },
     /// A request of an operator that deletes a group.
     Deletion,
+    /// The shared stream of the channels that members or clients open. The acceptor opens both once per connection.
+    Shared(Users),
+}
+
+/// Whose channels share a stream. The two are apart, because the clients may take fewer TCP sockets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Users {
+    Members,
+    Clients,
 }
 
 impl Header {
+    /// The users and the group of the stream, if it becomes a channel after this header.
+    ///
+    /// A channel may move to TCP. Heartbeats and votes stay on QUIC, so a stalled socket causes no election.
+    pub(crate) fn channel(&self) -> Option<(Users, GroupId)> {
+        match self {
+            Self::Group(GroupHeader {
+                group,
+                kind: Kind::Raft(Purpose::Append | Purpose::Probe) | Kind::Forward,
+                ..
+            }) => Some((Users::Members, *group)),
+            Self::Client { group, .. } => Some((Users::Clients, *group)),
+            _ => None,
+        }
+    }
+
     /// Opens a stream with this header.
     pub async fn open(&self, connection: &Connection) -> Result<Halves, LinkError> {
         let link = Link::<Self, ()>::request(connection, MAX_HEADER, self).await?;

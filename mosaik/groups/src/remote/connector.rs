@@ -625,9 +625,8 @@ impl Connector {
         let peer_connection = connected.map_err(|error| Unserved::away(&error))?;
         let translates = refusal.is_some();
         let header = Header::Client { group, translates };
-        let halves = header.open(&peer_connection.connection).await;
+        let halves = peer_connection.open(header).await;
         let halves = halves.map_err(|error| Unserved::away(&error))?;
-        let halves = peer_connection.carry_client(halves);
         let tickets = rt::lock(&self.dialer.tickets).clone();
         let admitted = peer_connection.admissions.admit_soon(group, &tickets);
         admitted.await.map_err(|why| match why {

@@ -12,7 +12,7 @@ use mosaik_base::{
     id::GroupId,
     rt::{self, Instant, lock},
 };
-use mosaik_net::transport::{CloseCode, Connection, Halves, tcp::TcpCarrier};
+use mosaik_net::transport::{Channels, CloseCode, Connection, Halves, LinkError, tcp::TcpCarrier};
 use tokio::sync::mpsc;
 use tracing::debug;
 
@@ -27,9 +27,8 @@ use crate::{
     leader::peer_clocks::Clocks,
     message::{
         client::{self, End},
-        peer::{Control, Kind, Presence, proof},
+        peer::{Control, Header, Presence, Users, proof},
     },
-    raft::Purpose,
 };
 
 /// A connection whose control stream is open. Clones share it.
@@ -41,6 +40,8 @@ pub struct PeerConnection {
     control: mpsc::Sender<Control>,
     clocks: Clocks,
     tcp: Arc<TcpCarrier>,
+    member_channels: Arc<Channels>,
+    client_channels: Arc<Channels>,
     /// When the last control message arrived.
     last_contact: Arc<Mutex<Instant>>,
     packets: Arc<Mutex<Packets>>,
@@ -64,7 +65,13 @@ impl PeerConnection {
         tcp: Arc<TcpCarrier>,
         secret: Option<&OperatorSecret>,
     ) -> Self {
+        let member_tcp = TcpCarrier::clone(&tcp);
+        // Many clients still leave sockets to the streams between members. Their gain in `tests/compare`, row
+        // "one send after another, p50": 1.69 ms with TCP, 1.98 ms without. Appends gain a tenth.
+        let client_tcp = member_tcp.clone().leaving_half().leaving_port();
         Self {
+            member_channels: Arc::new(Channels::new(connection.clone(), member_tcp)),
+            client_channels: Arc::new(Channels::new(connection.clone(), client_tcp)),
             operator: Arc::new(OperatorProof::new(secret, connection.clone(), &session)),
             packets: Arc::new(Mutex::new(Packets::new(&connection))),
             connection,
@@ -86,26 +93,25 @@ impl PeerConnection {
         self.connection.stable_id() == connection.stable_id()
     }
 
-    /// Lets the streams of entries, of probes and of forwarded calls move to TCP. Both ends call this after the header.
-    /// Heartbeats and votes stay on QUIC, so a stalled socket causes no election.
-    pub(crate) fn carry(&self, kind: &Kind, halves: Halves) -> Halves {
-        match kind {
-            Kind::Raft(Purpose::Append | Purpose::Probe) | Kind::Forward => self.carry_bulk(halves),
-            _ => halves,
+    /// Opens a stream with this header, as a channel if the header calls for one.
+    pub(crate) async fn open(&self, header: Header) -> Result<Halves, LinkError> {
+        let halves = header.open(&self.connection).await?;
+        match header.channel() {
+            Some((users, group)) => self.channels(users).open(halves, group).await,
+            None => Ok(halves),
+        }
+    }
+
+    pub(super) fn channels(&self, users: Users) -> &Channels {
+        match users {
+            Users::Members => &self.member_channels,
+            Users::Clients => &self.client_channels,
         }
     }
 
     /// Lets a stream move to TCP. Both ends call this at the same byte.
     pub fn carry_bulk(&self, halves: Halves) -> Halves {
         self.tcp.carry(&self.connection, halves)
-    }
-
-    /// Lets the stream of a client move to TCP. Many clients still leave sockets to the streams between members.
-    ///
-    /// Gain in `tests/compare`, row "one send after another, p50": 1.69 ms with TCP, 1.98 ms without. Appends gain a tenth.
-    pub(crate) fn carry_client(&self, halves: Halves) -> Halves {
-        let tcp = TcpCarrier::clone(&self.tcp).leaving_half().leaving_port();
-        tcp.carry(&self.connection, halves)
     }
 
     /// Returns a handle that prevents the connection from being closed as idle.

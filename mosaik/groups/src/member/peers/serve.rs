@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use mosaik_base::wire;
+use mosaik_base::{rt::Tasks, wire};
 use mosaik_net::transport::{
     Acceptor, CloseCode, Connection, Halves, Link, LinkError, SendHalf, refuse, within,
 };
@@ -13,7 +13,7 @@ use tracing::debug;
 use super::{PeerConnection, PeerTable};
 use crate::{
     member::{client_server, early_values, peer_server, schema_status},
-    message::peer::{Control, Header, MAX_HEADER},
+    message::peer::{Control, Header, MAX_HEADER, Users},
 };
 
 /// Largest control message, in bytes.
@@ -84,9 +84,13 @@ async fn stream(
     accepted: (Halves, OwnedSemaphorePermit),
     operator: ServeOperator,
 ) -> Result<(), LinkError> {
-    let (header, halves) = header(accepted).await?;
+    let (header, mut halves) = header(accepted).await?;
     // Keeps the connection open while this stream is served.
     let conn = peer_table.conn(connection).map(PeerConnection::in_use);
+    if let (Some((users, group)), Some(conn)) = (header.channel(), &conn) {
+        let accepted = conn.channels(users).accept(halves, group);
+        halves = Box::pin(within(HEADER_TIMEOUT, accepted)).await?;
+    }
     let member = |group| peer_table.local_member(&group);
     // The rare kinds are boxed, so that the streams of an idle group do not reserve their memory.
     match header {
@@ -95,13 +99,11 @@ async fn stream(
                 && header.from.peer == connection.peer()
                 && member.has_session(&header.from, connection) =>
         {
-            let halves = conn.carry(&header.kind, halves);
             peer_server::serve(&member, header, conn, halves).await
         }
         Header::Client { group, translates }
             if let (Some(member), Some(conn)) = (member(group), conn.clone()) =>
         {
-            let halves = conn.carry_client(halves);
             Box::pin(client_server::serve(member, conn, halves, translates)).await
         }
         Header::Schema { group, is_full } if let Some(member) = member(group) => {
@@ -118,6 +120,9 @@ async fn stream(
         }
         Header::Operator { proof } if let Some(conn) = &conn => {
             Box::pin(conn.operator.serve(proof, halves)).await
+        }
+        Header::Shared(users) if let Some(conn) = &conn => {
+            conn.channels(users).start(halves, peer_table.tasks())
         }
         Header::Control => refuse(halves, CloseCode::Malformed),
         _ => refuse(halves, CloseCode::NotFound),
@@ -140,6 +145,10 @@ fn start_control(peer_table: &PeerTable, connection: &Connection, halves: Halves
     let link = Link::<Control, Control>::resume(halves, MAX_CONTROL);
     let Link { tx, rx } = link;
     let tasks = peer_table.tasks();
+    // The dialer could not open these, because they might overtake its control stream.
+    if !connection.dialed() {
+        tasks.spawn(open_shared_streams(conn.clone(), tasks.clone()));
+    }
     let receiving = peer_table.clone();
     let sending = conn.clone();
     tasks.spawn(async move {
@@ -161,6 +170,15 @@ fn start_control(peer_table: &PeerTable, connection: &Connection, halves: Halves
         };
         conn.connection.close(code, "the control stream ended");
     });
+}
+
+async fn open_shared_streams(conn: PeerConnection, tasks: Tasks) {
+    for users in [Users::Members, Users::Clients] {
+        let opened = Header::Shared(users).open(&conn.connection).await;
+        if let Err(error) = opened.and_then(|halves| conn.channels(users).start(halves, &tasks)) {
+            debug!(%error, "a shared stream cannot be opened");
+        }
+    }
 }
 
 /// Sends queued messages in batches. Single writes would not keep up when a thousand groups start

@@ -47,12 +47,12 @@ async fn group_on_tcp_loses_nothing_when_leader_stops() {
     }
     let mut members: Vec<_> = nodes.iter().map(counter).collect();
     let mut sum = 0;
-    // Entries and their answers take two sockets for each follower. A further socket carries forwarded calls.
+    // The shared stream to each follower takes a socket in each direction.
     within(async {
-        while sockets_on(&ports) <= 4 {
+        while sockets_on(&ports) < 4 {
             for _ in 0..BURST {
                 // A stream is busy from eight writes a second. On a starved machine, only a single caller reaches
-                // that rate, because each of its commands is a write on all five streams.
+                // that rate, because each of its commands is a write on all four sockets.
                 let follower = members.iter().find(|member| !member.is_leader());
                 follower.unwrap().execute(1).await.unwrap();
                 sum += 1;
