@@ -37,6 +37,9 @@ pub(crate) trait MemberConnections: fmt::Debug + Send + Sync + 'static {
 
     /// When a message last arrived from the member's node, if there is a connection.
     fn last_contact(&self, from: MemberId) -> Option<Instant>;
+
+    /// Whether the member's node has answered a ping over QUIC `within` this time. Frequent calls keep the pings going.
+    fn answers_pings(&self, member: MemberId, within: Duration) -> bool;
 }
 
 /// Why a stream to a member could not be opened.

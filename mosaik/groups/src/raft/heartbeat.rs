@@ -3,6 +3,10 @@
 //! openraft's own heartbeats are disabled. Each heartbeat is a read index round instead, which also
 //! shows whether a majority still follows. A quiesced group sends no heartbeats.
 //!
+//! A busy group needs none either, because an entry renews a follower's timeout, and its answer renews the leader's
+//! lease. So the interval counts from the sending of the last request that every member has answered. If a socket
+//! or a disk stalls, heartbeats resume within one interval.
+//!
 //! With openraft's heartbeats, a leader goes silent based on the time since its last confirmation.
 //! A leader that wakes from quiescence would then be silent half of the time.
 //!
@@ -46,6 +50,8 @@ const FAILURES_BEFORE_BACKOFF: u32 = 3;
 /// A candidate stays the favourite for the lease divided by this value: 40 ms of 250 ms. That is
 /// about the longest round trip that a group's timing allows.
 const FAVOURED: u32 = 6;
+/// A heartbeat may be early by its interval divided by this value, which saves a second timer.
+const EARLY: u32 = 10;
 /// Maximum election back-off.
 const MAX_PAUSE: Duration = Duration::from_secs(2);
 
@@ -74,6 +80,8 @@ pub(crate) struct Heartbeat {
     has_leader_contact: watch::Sender<bool>,
     /// When each other member last answered.
     pub(super) last_contact: LastContact,
+    /// When each other member last answered over TCP. See `count_tcp_answers`.
+    pub(super) last_tcp_answer: LastContact,
     /// When each other member last reported that a slow transfer from this leader advances, or last waited for its turn
     /// to get a snapshot.
     pub(super) last_transfer: LastContact,
@@ -120,6 +128,7 @@ impl Heartbeat {
             led: Mutex::default(),
             has_leader_contact: watch::Sender::new(false),
             last_contact: LastContact::default(),
+            last_tcp_answer: LastContact::default(),
             last_transfer: LastContact::default(),
             last_call: LastContact::default(),
             acked_heartbeats: LastContact::default(),
@@ -282,25 +291,28 @@ pub(super) async fn run_heartbeats(
             if now.duration_since(std::mem::replace(&mut last, now)) > timing.election_min {
                 began = now;
             }
-            let (age, alone) = {
-                let status = status.borrow();
-                let membership = status.membership.as_ref();
-                let alone = membership.is_some_and(Membership::has_single_voter);
-                let age = membership.map(|among| {
-                    heartbeat.acked_heartbeats.forget_others(among);
-                    heartbeat.last_contact.forget_others(among);
-                    heartbeat.last_transfer.forget_others(among);
-                    heartbeat.last_call.forget_others(among);
-                    heartbeat.last_contact.age(among, server.me, began, now)
-                });
-                (age.unwrap_or_default(), alone)
-            };
+            let membership = status.borrow().membership.clone();
+            let alone = membership
+                .as_ref()
+                .is_some_and(Membership::has_single_voter);
+            let mut age = Duration::ZERO;
+            if let Some(among) = &membership {
+                heartbeat.acked_heartbeats.forget_others(among);
+                heartbeat.last_contact.forget_others(among);
+                heartbeat.last_tcp_answer.forget_others(among);
+                heartbeat.last_transfer.forget_others(among);
+                heartbeat.last_call.forget_others(among);
+                count_tcp_answers(&server, among, timing.election_max);
+                age = heartbeat.last_contact.age(among, server.me, began, now);
+            }
             let silent = !alone && keeps_silent(age, timing.election_max);
             heartbeat.set_silent(silent);
-            if !silent && !send_heartbeat(&server, &timing, &heartbeat, alone).await {
+            let due = answered_by_all(&server).map_or(now, |at| at + timing.heartbeat);
+            let is_due = due <= now + timing.heartbeat / EARLY;
+            if is_due && !silent && !send_heartbeat(&server, &timing, &heartbeat, alone).await {
                 return;
             }
-            let next = now + timing.heartbeat;
+            let next = if is_due { now + timing.heartbeat } else { due };
             let continues = tokio::select! {
                 biased;
                 lost = status.wait_for(|status| !status.leads_in(term)) => lost.is_ok().then_some(false),
@@ -315,6 +327,37 @@ pub(super) async fn run_heartbeats(
         }
         heartbeat.set_silent(false);
     }
+}
+
+/// Counts a member's answers over TCP as contact, while QUIC reaches the member's node too.
+///
+/// A leader that only TCP reaches must go silent. Its entries would prevent an election, while calls fail.
+fn count_tcp_answers(server: &Server, membership: &Membership, lease: Duration) {
+    let heartbeat = &server.heartbeat;
+    for member in membership.members() {
+        if let Some(at) = heartbeat.last_tcp_answer.get(&member)
+            && Some(at) > heartbeat.last_contact.get(&member)
+            && server.connections.answers_pings(member, lease)
+        {
+            heartbeat.last_contact.note(member, at);
+        }
+    }
+}
+
+/// The latest time since which every other member has acknowledged a request and has been in contact. Returns `None`
+/// if a member has never done so, or if there is no other member.
+fn answered_by_all(server: &Server) -> Option<Instant> {
+    let heartbeat = &server.heartbeat;
+    // These are the send times from which openraft derives the lease. The status has them only with a delay.
+    let positions = server.core.positions();
+    let positions = positions.borrow();
+    let acked = positions.heartbeat.as_ref()?;
+    let others = acked.iter().filter(|(member, _)| **member != server.me);
+    let answered = others.map(|(member, sent_at)| {
+        let sent_at = heartbeat.clock.real_instant(**sent_at.as_ref()?);
+        Some(sent_at.min(heartbeat.last_contact.get(member)?))
+    });
+    answered.min().flatten()
 }
 
 /// Sends one round of heartbeats. Returns false once openraft has stopped.

@@ -171,7 +171,7 @@ impl AppendStream {
     }
 }
 
-/// Reads a follower's answers, and records each answer over QUIC as contact with the follower.
+/// Reads a follower's answers, and records when they arrive.
 #[derive(Debug)]
 struct Answers {
     rx: LinkReceiver<Answer>,
@@ -182,10 +182,11 @@ struct Answers {
 impl Answers {
     async fn next(&mut self) -> Result<Answer, LinkError> {
         let answer = self.rx.recv().await?.ok_or(LinkError::Truncated)?;
-        // A leader that only TCP reaches must go silent. Its entries would prevent an election, while calls fail.
-        if !self.rx.is_tcp() {
-            self.heartbeat.last_contact.note(self.follower, rt::now());
-        }
+        let arrivals = match self.rx.is_tcp() {
+            true => &self.heartbeat.last_tcp_answer,
+            false => &self.heartbeat.last_contact,
+        };
+        arrivals.note(self.follower, rt::now());
         if answer == Answer::Receiving {
             self.heartbeat.last_transfer.note(self.follower, rt::now());
         }

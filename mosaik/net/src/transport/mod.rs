@@ -50,7 +50,7 @@ pub use endpoint::{BindError, ConnectError};
 pub use admission::Identity;
 pub use alpn::Alpn;
 pub use channels::Channels;
-pub use connection::{Closed, Connection, RecvHalf, SendHalf};
+pub use connection::{Closed, Connection, RecvHalf, RecvLayer, SendHalf};
 pub use endpoint::{CarrierConfig, Config, Endpoint};
 pub(crate) use endpoint::{Incoming, NotAdmitted};
 pub use link::{Arrival, Halves, Link, LinkError, LinkReceiver, LinkSender};

@@ -184,4 +184,9 @@ impl MemberConnections for PeerStreams {
     fn last_contact(&self, from: MemberId) -> Option<Instant> {
         Some(self.local_member.peer_session(&from)?.conn.last_contact())
     }
+
+    fn answers_pings(&self, member: MemberId, within: Duration) -> bool {
+        let session = self.local_member.peer_session(&member);
+        session.is_some_and(|session| session.conn.answers_pings(within))
+    }
 }

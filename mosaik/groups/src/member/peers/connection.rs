@@ -141,6 +141,16 @@ impl PeerConnection {
         lock(&self.round_trips).fastest()
     }
 
+    /// Whether the peer has answered a ping `within` this time. Sends a ping if the last one is half as old, so all
+    /// groups that keep asking share a few pings.
+    pub(crate) fn answers_pings(&self, within: Duration) -> bool {
+        if !self.pings.has_asked(within / 2) {
+            let question = self.pings.ask();
+            self.send(Control::Echo { question });
+        }
+        self.pings.has_answer(within)
+    }
+
     pub(super) fn on_echo(&self, question: u64) {
         self.pings.acknowledge(question);
         let mut round_trips = lock(&self.round_trips);

@@ -4,6 +4,7 @@ mod assumptions;
 mod cluster;
 mod compaction;
 mod distance;
+mod heartbeats;
 mod hostile;
 mod snapshots;
 
@@ -35,6 +36,7 @@ use openraft::{
     type_config::alias::{SnapshotMetaOf, SnapshotOf, StoredMembershipOf},
 };
 
+use self::heartbeats::Carriers;
 use super::*;
 use crate::{
     raft::{OpenStreamError, Purpose, Slots, serve},
@@ -85,6 +87,8 @@ impl Drop for World {
 struct Options {
     timing: Timing,
     limits: Limits,
+    /// Whether streams go through `Carriers`.
+    has_tcp: bool,
 }
 
 impl Options {
@@ -142,6 +146,8 @@ impl World {
             book: self.book.clone(),
             opened: AtomicUsize::new(0),
             shown: self.shown.clone(),
+            has_tcp: self.options.has_tcp,
+            carriers: Arc::default(),
         });
         let storage = storage.unwrap_or_else(|| Storage::volatile(&tasks));
         let log = storage.open_group(GroupId::from_name(GROUP)).await.unwrap();
@@ -349,6 +355,8 @@ struct PoolConnections {
     book: Book,
     opened: AtomicUsize,
     shown: Arc<AtomicBool>,
+    has_tcp: bool,
+    carriers: Arc<Carriers>,
 }
 
 impl PoolConnections {
@@ -367,6 +375,7 @@ impl MemberConnections for PoolConnections {
         self.opened.fetch_add(1, Ordering::Relaxed);
         let pool = self.pool.clone();
         let from = self.me;
+        let carriers = self.has_tcp.then(|| self.carriers.clone());
         let addr = lock(&self.book).get(&to.peer).cloned();
         Box::pin(async move {
             let addr = addr.ok_or(OpenStreamError::Down)?;
@@ -378,7 +387,10 @@ impl MemberConnections for PoolConnections {
             let header = StreamHeader { from, to, purpose };
             let header = wire::encode_frame(&header, HEADER).unwrap();
             send.write_all(&header).await?;
-            Ok((send, recv))
+            match carriers {
+                Some(carriers) => Ok((send, carriers.carry(purpose, recv))),
+                None => Ok((send, recv)),
+            }
         })
     }
 
@@ -388,6 +400,10 @@ impl MemberConnections for PoolConnections {
 
     fn last_contact(&self, _from: MemberId) -> Option<Instant> {
         self.shown.load(Ordering::Relaxed).then(rt::now)
+    }
+
+    fn answers_pings(&self, _member: MemberId, _within: Duration) -> bool {
+        self.carriers.passes_udp()
     }
 }
 
