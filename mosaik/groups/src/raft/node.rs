@@ -263,7 +263,7 @@ impl Node {
         let ask = move |voter| network.clone().last_of(voter);
         bundle.spawn(power_cut::survey(caution, me, status.clone(), ask));
         let inner = Inner {
-            probes: Arc::new(Probes::new(me, server.connections.clone(), &tasks)),
+            probes: Arc::new(Probes::new(me, server.connections.clone(), &bundle)),
             server,
             status,
             facts,

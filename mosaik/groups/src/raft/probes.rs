@@ -23,7 +23,7 @@ use std::{
 use mosaik_base::{
     compact::VecMap,
     id::MemberId,
-    rt::{self, Instant, Tasks, lock},
+    rt::{self, Bundle, Instant, lock},
     wire::encode_frame,
 };
 use mosaik_net::transport::{CloseCode, Link, LinkError, LinkReceiver, SendHalf};
@@ -61,10 +61,11 @@ pub(super) struct Probes {
     me: MemberId,
     connections: Arc<dyn MemberConnections>,
     followers: Mutex<VecMap<MemberId, Follower>>,
-    tasks: Tasks,
+    /// The task of openraft's core, so that a probe leaves without a hand-over to another task.
+    bundle: Bundle,
 }
 
-/// The handle to the task that probes one follower.
+/// The handle to a [`Prober`].
 #[derive(Debug)]
 struct Follower {
     queue: mpsc::Sender<Wanted>,
@@ -95,13 +96,13 @@ impl Probes {
     pub(super) fn new(
         me: MemberId,
         connections: Arc<dyn MemberConnections>,
-        tasks: &Tasks,
+        bundle: &Bundle,
     ) -> Self {
         Self {
             me,
             connections,
             followers: Mutex::default(),
-            tasks: tasks.clone(),
+            bundle: bundle.clone(),
         }
     }
 
@@ -182,7 +183,7 @@ impl Probes {
             sent: 0,
         };
         let connections = self.connections.clone();
-        self.tasks.spawn(async move {
+        self.bundle.spawn(async move {
             if let Err(error) = prober.run(&*connections, voter).await {
                 debug!(%voter, %error, "reads avoid a follower");
                 prober.avoided.begin(PAUSE);
@@ -248,7 +249,7 @@ impl Confirmation {
     }
 }
 
-/// The task that probes one follower. Probes may overlap.
+/// Probes one follower. Probes may overlap.
 struct Prober {
     queue: mpsc::Receiver<Wanted>,
     avoided: Arc<Avoided>,
