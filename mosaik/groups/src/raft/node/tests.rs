@@ -6,6 +6,7 @@ mod compaction;
 mod distance;
 mod heartbeats;
 mod hostile;
+mod reads;
 mod snapshots;
 
 use std::{

@@ -29,6 +29,7 @@ mod pending_switch;
 mod placement;
 mod quiesce;
 mod quiesce_absent;
+mod reads;
 mod recording;
 mod recover;
 mod restore;

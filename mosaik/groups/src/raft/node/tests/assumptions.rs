@@ -1,14 +1,19 @@
 //! Tests of behaviour that an upgrade of openraft can change without a compile error.
 
+use std::assert_matches;
+
 use super::*;
-use crate::storage::{Kind, Op, Vote};
+use crate::{
+    raft::wire::{Call, CallAnswer},
+    storage::{Kind, Op, Vote},
+};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Long enough for some round trips, and shorter than each timeout.
 const MOMENT: Duration = Duration::from_millis(50);
 
 /// Returns the leader and the other hosts, once all of them have applied the whole log.
-async fn roles(hosts: &[Host]) -> (&Host, Vec<&Host>) {
+pub(super) async fn roles(hosts: &[Host]) -> (&Host, Vec<&Host>) {
     let leads = leader(hosts).await;
     let others: Vec<_> = hosts.iter().filter(|host| host.me != leads.me).collect();
     for host in &others {
@@ -297,4 +302,66 @@ async fn state_machine_is_spawned_first_and_stays_outside_the_bundle() {
     let bundle = bundle.await.unwrap();
     let machine = lock(&host.machine.state).task.unwrap();
     assert_ne!(machine, bundle);
+}
+
+/// A probe reads the vote from the log, so no grant may leave a member whose log still has the earlier vote.
+#[test]
+fn vote_is_stored_before_it_is_granted() {
+    for transfer in [false, true] {
+        rt::simulated(1, async |machine| {
+            let world = World::new(Options::default());
+            let candidate = world.join().await;
+            let tasks = Tasks::new(tracing::Span::none());
+            let storage = Storage::open("d".as_ref(), &tasks).await.unwrap();
+            let voter = world.join_with(Some(storage)).await;
+            let end = rt::now() + SECOND;
+            machine
+                .disk()
+                .set_faults(|faults| faults.stalled_until = Some(end));
+            let vote = Vote {
+                term: 2,
+                candidate: candidate.me,
+                committed: false,
+            };
+            let call = Call::Vote {
+                vote,
+                last: None,
+                transfer,
+            };
+            let halves = candidate.open(voter.me, Purpose::Call).await;
+            let mut link = Link::<Call, CallAnswer>::new(halves, HEADER);
+            link.tx.send(&call).await.unwrap();
+            let answer = link.rx.recv().await.unwrap();
+            assert_matches!(answer, Some(CallAnswer::Vote { granted: true, .. }));
+            assert!(rt::now() >= end, "the grant has not waited for the log");
+            assert_eq!(voter.node.stored_vote(), Some(vote));
+        });
+    }
+}
+
+/// A candidate's vote for itself counts like any other grant.
+#[test]
+fn own_vote_is_stored_before_it_counts() {
+    rt::simulated(1, async |machine| {
+        let (world, hosts) = World::founded(Options::default(), 1).await;
+        let old = &hosts[0];
+        let tasks = Tasks::new(tracing::Span::none());
+        let storage = Storage::open("d".as_ref(), &tasks).await.unwrap();
+        let new = world.join_with(Some(storage)).await;
+        change(old, Step::AddLearners([new.me].into()))
+            .await
+            .unwrap();
+        change(old, voters(Some(new.me), None)).await.unwrap();
+        rt::sleep(SECOND).await;
+        let before = old.log.vote();
+        let end = rt::now() + MOMENT * 2;
+        machine
+            .disk()
+            .set_faults(|faults| faults.stalled_until = Some(end));
+        old.node.hand_over(new.me).await.unwrap();
+        rt::sleep(MOMENT).await;
+        assert_ne!(new.node.stored_vote(), before);
+        assert_eq!(old.log.vote(), before, "the candidate has asked too early");
+        assert_eq!(successor(old, &new).await, Some(new.me));
+    });
 }
