@@ -5,6 +5,7 @@ mod odd;
 mod online;
 mod restores;
 mod scripts;
+mod steering;
 
 use std::{
     cell::Cell,
@@ -91,6 +92,8 @@ pub struct Plan {
     pub restores: bool,
     /// Whether the group has timers and a leader task, and gets a new program meanwhile. All hosts are writers.
     pub has_timers: bool,
+    /// Whether an operator keeps moving the leadership and changing the voters, while all hosts read often.
+    pub is_steered: bool,
     /// The faults that are added to those of the nemesis.
     pub script: Script,
 }
@@ -191,7 +194,23 @@ pub fn kinds() -> Vec<Kind> {
     );
     kinds.extend(with_timers(&kinds));
     kinds.extend(scripted());
+    kinds.extend(steered());
     kinds
+}
+
+/// The campaigns that test reads, with an observer and a client. Among four writers, a learner replaces a drained voter.
+/// Among five, the number of voters changes.
+fn steered() -> [Kind; 3] {
+    let steered = |writers, durable| Plan {
+        is_steered: true,
+        clients: 1,
+        ..plan(writers, 1, 3, durable)
+    };
+    [
+        kind("steered, durable, 4", steered(4, true), hasty()),
+        kind("steered, volatile, 4", steered(4, false), no_crash()),
+        kind("steered, volatile, 5", steered(5, false), no_crash()),
+    ]
 }
 
 /// The campaigns with a [`Script`].
@@ -369,6 +388,7 @@ fn plan(writers: usize, observers: usize, founders: usize, durable: bool) -> Pla
         has_odd_member: false,
         restores: false,
         has_timers: false,
+        is_steered: false,
         script: Script::None,
     }
 }
@@ -557,7 +577,11 @@ struct Run {
     ids: Arc<AtomicU64>,
     /// The handle of each host's current process.
     handles: Arc<Mutex<BTreeMap<String, Handle>>>,
+    /// The node of each host's current process, if the plan is steered.
+    networks: Arc<Mutex<BTreeMap<String, Network>>>,
     acknowledged: Arc<Mutex<Vec<u64>>>,
+    /// The key of the last acknowledged command.
+    last_changed: Arc<AtomicU64>,
     /// The number of acknowledged results that only the odd build returns.
     odd_results: Arc<AtomicU64>,
     /// The reason why the last health probe failed.
@@ -598,7 +622,9 @@ fn run_registers(world: &World, schedule: &Schedule, plan: Plan) -> Seen {
         history: History::new(),
         ids: Arc::default(),
         handles: Arc::default(),
+        networks: Arc::default(),
         acknowledged: Arc::default(),
+        last_changed: Arc::default(),
         odd_results: Arc::default(),
         last_error: Arc::default(),
         standbys: Arc::default(),
@@ -623,8 +649,13 @@ fn run_registers(world: &World, schedule: &Schedule, plan: Plan) -> Seen {
             schedule.carry_out(world).await;
             is_over.set(true);
         };
+        let steering = async {
+            if plan.is_steered {
+                Box::pin(run.keep_steering(&hosts, &is_over)).await;
+            }
+        };
         let healing = async {
-            tokio::join!(faults, run.keep_restoring(&hosts, &is_over));
+            tokio::join!(faults, run.keep_restoring(&hosts, &is_over), steering);
             tokio::time::timeout(RECOVERY_TIMEOUT, run.healed(&hosts)).await
         };
         let healed = tokio::select! {
@@ -706,7 +737,12 @@ impl Run {
         // The handle of a killed process no longer responds.
         self.handles.lock().unwrap().remove(host.name());
         self.standbys.lock().unwrap().remove(host.name());
+        self.networks.lock().unwrap().remove(host.name());
         let network = network(&self.world, self.plan, &host).await;
+        if self.plan.is_steered {
+            let mut networks = self.networks.lock().unwrap();
+            networks.insert(host.name().into(), network.clone());
+        }
         if self.plan.restores {
             let standby = (
                 network.clone(),
@@ -778,18 +814,17 @@ impl Run {
                 .await;
             return;
         }
+        self.check_served(group, self.get(group, client, key)).await;
+    }
+
+    async fn get(&self, group: &Handle, client: u64, key: u64) -> Result<(), GroupError> {
         let pending = self.history.invoke(client, Op::Get(key));
-        let query = async {
-            match group.query(key).await {
-                Ok(value) => pending.ok(value),
-                Err(error) => {
-                    pending.failed();
-                    return Err(error);
-                }
-            }
-            Ok(())
-        };
-        self.check_served(group, query).await;
+        let result = group.query(key).await;
+        match result {
+            Ok(value) => pending.ok(value),
+            Err(_) => pending.failed(),
+        }
+        result.map(drop)
     }
 
     async fn change(&self, group: &Handle, client: u64, key: u64) -> Result<(), GroupError> {
@@ -812,6 +847,7 @@ impl Run {
         match &result {
             Ok(value) => {
                 self.acknowledged.lock().unwrap().push(id);
+                self.last_changed.store(key, Ordering::Relaxed);
                 let is_odd = *value & odd::MARK != 0;
                 self.odd_results.fetch_add(is_odd.into(), Ordering::Relaxed);
                 pending.ok(*value & !odd::MARK);

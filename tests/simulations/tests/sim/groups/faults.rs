@@ -212,6 +212,14 @@ mod campaign {
 
     #[test]
     #[ignore = "long"]
+    fn reads_survive_transfers_and_changes_of_voters() {
+        survive("steered, durable, 4", campaign_seeds(70_000..70_002));
+        survive("steered, volatile, 4", campaign_seeds(71_000..71_002));
+        survive("steered, volatile, 5", campaign_seeds(72_000..72_002));
+    }
+
+    #[test]
+    #[ignore = "long"]
     fn batched_commands_survive_crashes() {
         survive(
             "crowded, durable, 3, and a client",
