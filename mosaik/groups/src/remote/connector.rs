@@ -52,7 +52,7 @@ use crate::{
 
 /// Time limit for connecting to a member, including the handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Interval between checks for pending requests.
+/// Interval between checks for pending requests. The clients of all groups on a connection check together, and share one ping.
 const WATCH: Duration = Duration::from_millis(100);
 /// How long a member may be silent while requests are pending. If four round trips take longer,
 /// that time applies instead.
@@ -767,7 +767,7 @@ impl Connector {
 /// seconds to time out.
 async fn detect_silence(forwarding: LeaderClient, peer_connection: PeerConnection, tasks: Tasks) {
     while !forwarding.is_closed() {
-        rt::sleep(WATCH).await;
+        rt::sleep_until(peer_connection.next_tick(WATCH)).await;
         let is_due = !forwarding.is_idle() || peer_connection.last_contact().elapsed() >= IDLE;
         if is_due && !answers_ping(&peer_connection, forwarding.has_large_item()).await {
             debug!("a member is silent");
@@ -790,7 +790,7 @@ async fn answers_ping(peer_connection: &PeerConnection, has_large_item: bool) ->
     };
     tokio::select! {
         biased;
-        () = peer_connection.flush() => true,
+        () = peer_connection.shared_ping(WATCH / 10) => true,
         _ = futures::future::join(overdue, stalled) => false,
     }
 }

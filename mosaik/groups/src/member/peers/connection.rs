@@ -45,6 +45,7 @@ pub struct PeerConnection {
     /// When the last control message arrived.
     last_contact: Arc<Mutex<Instant>>,
     packets: Arc<Mutex<Packets>>,
+    opened_at: Instant,
     pings: PingTracker,
     round_trips: Arc<Mutex<RoundTrips>>,
     /// The groups that the peer's tickets authorize.
@@ -80,6 +81,7 @@ impl PeerConnection {
             clocks,
             tcp,
             last_contact: Arc::new(Mutex::new(rt::now())),
+            opened_at: rt::now(),
             pings: PingTracker::default(),
             round_trips: Arc::default(),
             admissions: Arc::new(admissions),
@@ -144,11 +146,17 @@ impl PeerConnection {
     /// Whether the peer has answered a ping `within` this time. Sends a ping if the last one is half as old, so all
     /// groups that keep asking share a few pings.
     pub(crate) fn answers_pings(&self, within: Duration) -> bool {
-        if !self.pings.has_asked(within / 2) {
+        self.recent_ping(within / 2);
+        self.pings.has_answer(within)
+    }
+
+    /// Returns the number of a ping that is younger than `max_age`, and sends one if there is none.
+    fn recent_ping(&self, max_age: Duration) -> u64 {
+        self.pings.recent(max_age).unwrap_or_else(|| {
             let question = self.pings.ask();
             self.send(Control::Echo { question });
-        }
-        self.pings.has_answer(within)
+            question
+        })
     }
 
     pub(super) fn on_echo(&self, question: u64) {
@@ -245,8 +253,25 @@ impl PeerConnection {
     /// Waits until the peer has received all earlier messages or has disconnected.
     pub async fn flush(&self) {
         let question = self.pings.ask();
-        let mut acked = self.pings.subscribe();
         self.send(Control::Echo { question });
+        self.until_echoed(question).await;
+    }
+
+    /// The next of the instants that lie `every` apart. They are the same for all users of the connection, who can
+    /// therefore [share a ping](Self::shared_ping).
+    pub(crate) fn next_tick(&self, every: Duration) -> Instant {
+        let now = rt::now();
+        let since_tick = now.duration_since(self.opened_at).as_nanos() % every.as_nanos();
+        now + every - Duration::from_nanos_u128(since_tick)
+    }
+
+    /// Waits until the peer has answered a ping that is now younger than `max_age`, or has disconnected.
+    pub(crate) async fn shared_ping(&self, max_age: Duration) {
+        self.until_echoed(self.recent_ping(max_age)).await;
+    }
+
+    async fn until_echoed(&self, question: u64) {
+        let mut acked = self.pings.subscribe();
         tokio::select! {
             biased;
             // `self` owns the sender, so this cannot fail.

@@ -45,9 +45,10 @@ impl PingTracker {
         latest.question
     }
 
-    pub(super) fn has_asked(&self, within: Duration) -> bool {
-        let asked_at = lock(&self.latest).asked_at;
-        asked_at.is_some_and(|at| at.elapsed() < within)
+    /// The number of the last ping, if it was sent `within` this time.
+    pub(super) fn recent(&self, within: Duration) -> Option<u64> {
+        let latest = lock(&self.latest);
+        (latest.asked_at?.elapsed() < within).then_some(latest.question)
     }
 
     pub(super) fn has_answer(&self, within: Duration) -> bool {
