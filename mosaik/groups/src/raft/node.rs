@@ -175,12 +175,12 @@ where
 /// Starts the tasks that publish the status, time heartbeats and elections, and keep the snapshot sound.
 fn spawn_upkeep(server: &Arc<Server>, bundle: &Bundle) -> StatusChannels {
     let (channels, publishing) = status::start(server.clone());
-    let status = &channels.status;
+    let facts = &channels.facts;
     let heartbeat = &server.heartbeat;
     bundle.spawn(publishing);
-    let sending = run_heartbeats(server.clone(), status.clone(), heartbeat.clone());
+    let sending = run_heartbeats(server.clone(), facts.clone(), heartbeat.clone());
     bundle.spawn(sending);
-    let backoff = run_election_backoff(status.clone(), heartbeat.clone());
+    let backoff = run_election_backoff(facts.clone(), heartbeat.clone());
     bundle.spawn(backoff);
     let member = server.clone();
     bundle.spawn(async move {
