@@ -16,7 +16,7 @@ pub(crate) fn confirms(member: &Member, term: u8, scenario: &Scenario) -> bool {
     if member.role == Role::Gone && scenario.flaw != Some(Flaw::NoCharterCheck) {
         return false;
     }
-    member.term <= term || scenario.flaw == Some(Flaw::PublishedVote)
+    member.term <= term || (scenario.flaw == Some(Flaw::PublishedVote) && term == 1)
 }
 
 /// The log from which the pending read is served, if its leader looks at its own state now.
