@@ -96,9 +96,9 @@ types! {
     enum LooseBlocked<F> { A(Blocked), B(BlockedRenamed), Fill(Flattened<F>) }
     #[serde(tag = "type")]
     enum BesideBranches<F> { Tree { tree: Branches<Qty> }, Fill { a: Option<Deep<F>> } }
-    struct Deep<F> { b: Option<Vec<Vec<Vec<Vec<Deeper<F>>>>>> }
-    struct Deeper<F> { c: Option<Vec<Vec<Vec<Vec<Deepest<F>>>>>> }
-    struct Deepest<F> { d: Option<Vec<Vec<Vec<Vec<Vec<F>>>>>> }
+    struct Deep<F> { b: Option<Nested<Deeper<F>>> }
+    struct Deeper<F> { c: Option<Nested<Deepest<F>>> }
+    struct Deepest<F> { d: Option<Nested<Vec<F>>> }
     #[derive(PartialEq, Eq, PartialOrd, Ord)]
     enum Venue { North, South }
     struct Limits<const KEY: u8> { #[serde(default = "limits::<KEY>")] limits: BTreeMap<u8, u8> }
@@ -125,6 +125,8 @@ types! {
         adjacent: Adjacent,
     }
 }
+
+type Nested<T> = Vec<Vec<Vec<Vec<T>>>>;
 
 impl TryFrom<String> for Never {
     type Error = &'static str;
