@@ -44,7 +44,6 @@ use crate::{
         result::{Declined, ResultReceiver, SubmitError, SubmitResult},
         traces::Traces,
     },
-    proto::log_id::LogId,
     raft::{Applied, Node, Proposal, ProposeError, Proposed, Role},
 };
 
