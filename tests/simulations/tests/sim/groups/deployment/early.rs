@@ -397,6 +397,32 @@ fn early_field_on_an_observer_is_reset_by_the_switch() {
 #[test]
 #[ignore = "long"]
 fn early_field_after_count_is_repaired() {
+    // A steady leader notices the release up to 250 ms late, and only then counts. The seed repeats that moment in each
+    // run, so a bisection finds a delay that puts the order between the count and the switch.
+    let mut delays = 0..512;
+    while !delays.is_empty() {
+        let delay = u64::midpoint(delays.start, delays.end);
+        match check_field_on_follower(delay) {
+            Arrival::BeforeCount => delays.start = delay + 1,
+            Arrival::BeforeSwitch => return,
+            Arrival::AfterSwitch => delays.end = delay,
+        }
+    }
+    panic!("no order has arrived between the count and the switch");
+}
+
+/// The place of an order among the steps of a switch.
+enum Arrival {
+    BeforeCount,
+    BeforeSwitch,
+    AfterSwitch,
+}
+
+/// Places an order `delay` milliseconds after the release of the switch, while only one follower fills the new field.
+/// If the order precedes the switch, checks that the switch is held back, or that the follower is repaired.
+fn check_field_on_follower(delay: u64) -> Arrival {
+    println!("delay: {delay} ms");
+    let mut arrival = Arrival::AfterSwitch;
     with_deployment(14, true, [old::PROGRAMS[0]; 3], async |deployment| {
         // No seal has a digest of so many orders.
         join_all((0..1200).map(|_| deployment.place(0))).await;
@@ -405,18 +431,28 @@ fn early_field_after_count_is_repaired() {
         // A member that has just restarted follows. Only this member fills the field.
         deployment.start(2, field::PROGRAMS[2]).await;
         deployment.until_all_vote(2).await;
-        assert!(
-            deployment
-                .place_around_release(Some(0), quiet::has_field)
-                .await
-        );
+        let leader = deployment.leading_host().await;
+        let placed = deployment.place_around_release(Some(delay), quiet::has_field);
+        if !placed.await {
+            return;
+        }
 
-        let explained = || deployment.node(2).0.explain().to_string();
-        let is_found = async || explained().contains("the states differ");
-        deployment.until_async("found", is_found).await;
-        assert_eq!(deployment.schema(0).await.number, 1);
-        assert_eq!(deployment.memos(2).await, 0);
+        let explained = |at: usize| deployment.node(at).0.explain().to_string();
+        let is_found = || explained(2).contains("the states differ");
+        let is_held = || explained(leader).contains("held back by 1 early value");
+        let is_decided = async || is_found() || is_held();
+        deployment.until_async("found or held", is_decided).await;
+        if is_found() {
+            assert_eq!(deployment.schema(0).await.number, 1);
+            assert_eq!(deployment.memos(2).await, 0);
+            arrival = Arrival::BeforeSwitch;
+        } else {
+            assert_eq!(deployment.schema(0).await.number, 0);
+            assert_eq!(deployment.memos(2).await, 1);
+            arrival = Arrival::BeforeCount;
+        }
     });
+    arrival
 }
 
 #[test]
