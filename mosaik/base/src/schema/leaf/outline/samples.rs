@@ -25,8 +25,8 @@ use crate::{
 pub(super) const UNKNOWN: &str = "\0";
 /// The most texts that the search for one sample tries.
 pub(super) const MAX_GUESSES: usize = 1024;
-/// The most texts that are tried for all variants of one value.
-const MAX_VARIANT_GUESSES: usize = 16 * 1024;
+/// The most texts that are tried for the variants of one type, and again for the first visits of its fields.
+pub(super) const MAX_TYPE_GUESSES: usize = 128 * 1024;
 /// The most texts that are tried for all repeated places of one type. A recursive type would take any number.
 const MAX_REPEATED_GUESSES: usize = 4096;
 /// Values that are nested more deeply count as opaque, and get no samples.
@@ -67,14 +67,16 @@ pub(super) struct Samples {
     pub(super) texts: VecDeque<String>,
     /// The names of the variants in opaque parts.
     pub(super) variants: VecSet<&'static str>,
+    /// The rest of [`MAX_TYPE_GUESSES`].
+    first_guesses: Cell<usize>,
     /// The rest of [`MAX_REPEATED_GUESSES`].
     repeated_guesses: Cell<usize>,
 }
 
 /// Whether a search has been at such a place before.
 ///
-/// A type has only so many fields, so the first visit of each can have its own budget. That way, a large or recursive
-/// part of the type cannot use up the guesses of another part.
+/// A type has only so many fields, so their first visits have a large budget of their own. That way, a recursive part of
+/// the type cannot use up the guesses of another part.
 #[derive(Clone, Copy)]
 pub(super) enum Visit {
     First,
@@ -86,14 +88,21 @@ impl Samples {
         Self {
             texts: texts.into(),
             variants,
+            first_guesses: Cell::new(MAX_TYPE_GUESSES),
             repeated_guesses: Cell::new(MAX_REPEATED_GUESSES),
         }
     }
 
     /// Whether the limits allow a further search at `place`.
     pub(super) fn may_search(&self, place: &Place, visit: Visit) -> bool {
-        let has_guesses = matches!(visit, Visit::First) || self.repeated_guesses.get() > 0;
-        has_guesses && place.depth <= MAX_DEPTH
+        self.budget(visit).get() > 0 && place.depth <= MAX_DEPTH
+    }
+
+    fn budget(&self, visit: Visit) -> &Cell<usize> {
+        match visit {
+            Visit::First => &self.first_guesses,
+            Visit::Repeated => &self.repeated_guesses,
+        }
     }
 
     /// Adds a sample for each variant of an `untagged` enum at `place`, or one that fills the place if it `is_empty`.
@@ -181,11 +190,7 @@ impl Samples {
                 false => Err(trail.wanted_by(&errors, attempt)),
             }
         };
-        let budget = match visit {
-            Visit::First => None,
-            Visit::Repeated => Some(&self.repeated_guesses),
-        };
-        let found = search_variants(&outcome, budget);
+        let found = search_variants(&outcome, self.budget(visit));
         self.variants.extend(found.variants);
         let values = found.texts.iter();
         let containers = values.filter(|json| json.starts_with(['{', '[']));
@@ -193,13 +198,11 @@ impl Samples {
     }
 }
 
-/// Searches for a text of each variant that `read` meets, and takes the guesses from `budget` if there is one.
+/// Searches for a text of each variant that `read` meets, and takes the guesses from `budget`.
 pub(super) fn search_variants(
     read: &dyn Fn(&str, &Trail) -> Outcome,
-    budget: Option<&Cell<usize>>,
+    budget: &Cell<usize>,
 ) -> Variants {
-    let own_budget = Cell::new(MAX_VARIANT_GUESSES);
-    let budget = budget.unwrap_or(&own_budget);
     let mut all = Variants::default();
     Trail::find_map(|trail| {
         let found = guess::search_variants(&|json| read(json, trail), MAX_GUESSES, budget);

@@ -9,13 +9,17 @@
 //! outline claims less.
 
 use std::{
+    cell::Cell,
     iter,
     sync::{Arc, Mutex},
 };
 
 use super::{
     model::{Cursor, Members, Outline, Owner},
-    samples::{MAX_DEPTH, MAX_GUESSES, Place, Samples, Trail, UNKNOWN, map_keys, search_variants},
+    samples::{
+        MAX_DEPTH, MAX_GUESSES, MAX_TYPE_GUESSES, Place, Samples, Trail, UNKNOWN, map_keys,
+        search_variants,
+    },
     shapes::Shapes,
 };
 use crate::{
@@ -146,6 +150,7 @@ fn trace(read: &dyn Fn(&mut dyn Source<'_>)) -> (Outline, Samples) {
         decimals: VecSet::new(),
         named: VecMap::new(),
         opaque_variants: VecSet::new(),
+        variant_guesses: Cell::new(MAX_TYPE_GUESSES),
     };
     let root = tracer.part(&Place::default());
     let outline = Outline {
@@ -181,6 +186,8 @@ struct Tracer<'a> {
     /// The named types so far, with at most one sample each.
     named: VecMap<Key, Part>,
     opaque_variants: VecSet<&'static str>,
+    /// The rest of [`MAX_TYPE_GUESSES`].
+    variant_guesses: Cell<usize>,
 }
 
 impl Tracer<'_> {
@@ -495,7 +502,7 @@ impl Tracer<'_> {
     fn guess_variants(&mut self, place: &Place) -> Vec<String> {
         let mut samples = Vec::from_iter(self.guess(place, false));
         let read = |json: &str, trail: &Trail| self.outcome(place, json, false, trail);
-        let found = search_variants(&read, None);
+        let found = search_variants(&read, &self.variant_guesses);
         self.opaque_variants.extend(found.variants);
         samples.extend(found.texts);
         samples
