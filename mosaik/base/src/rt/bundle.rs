@@ -193,7 +193,10 @@ impl BundleTask {
             future.poll_unpin(&mut Context::from_waker(&waker_ref(waker)))
         }));
         match polled {
-            Ok(Poll::Pending) => return,
+            Ok(Poll::Pending) if has_budget_remaining() => return,
+            // tokio postpones the wake-up of a future without budget until this thread is idle, and the thread's next task
+            // may block it.
+            Ok(Poll::Pending) => return ArcWake::wake_by_ref(waker),
             Ok(Poll::Ready(())) => {}
             // A simulation fails on the panic of a task, so the panic goes on in a task of its own.
             Err(panic) => self.tasks.spawn(async move { resume_unwind(panic) }),
@@ -267,6 +270,28 @@ mod tests {
             }
         };
         assert_eq!(bundle.run(work.boxed()).await, Some(()));
+    }
+
+    #[tokio::test]
+    async fn future_without_budget_keeps_the_bundle_runnable() {
+        let (bundle, tasks) = start();
+        let turns = Arc::new(Mutex::new(0));
+        let counted = turns.clone();
+        tasks.spawn(poll_fn(move |cx| {
+            *lock(&counted) += 1;
+            cx.waker().wake_by_ref();
+            Poll::Pending
+        }));
+        // The work takes eight budgets, and the other task gets one turn between two of them.
+        let work = async move {
+            let before = *lock(&turns);
+            for _ in 0..1000 {
+                consume_budget().await;
+            }
+            *lock(&turns) - before
+        };
+        let turns = bundle.run(work.boxed()).await.unwrap();
+        assert!(turns <= 8, "the other task had {turns} turns");
     }
 
     #[tokio::test]
