@@ -120,7 +120,7 @@ impl SharedStream {
             tokio::select! {
                 biased;
                 // tokio runs a woken task next, so without the yield, no other channel could add its piece.
-                () = self.queued.notified() => tokio::task::yield_now().await,
+                () = self.queued.notified() => requeue().await,
                 never = write => never,
             }
         }
@@ -176,6 +176,21 @@ impl SharedStream {
         };
         self.connection.close(code, "the shared stream ended");
     }
+}
+
+/// Moves the task to the end of its thread's queue.
+///
+/// tokio's `yield_now` would hold the task where no other thread can take it, so one blocking command would stall all groups.
+async fn requeue() {
+    let mut has_yielded = false;
+    poll_fn(|cx| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }
 
 impl Writer {
