@@ -222,7 +222,7 @@ enum Pace {
 
 impl Monitor {
     /// Ends a quiescence, in which node heartbeats have replaced Raft's messages. `contact` returns the
-    /// time of the last message from a member's node, or `None` if the member was left out.
+    /// time of the last packet from a member's node, or `None` if the member was left out.
     pub(crate) fn resume(&mut self, contact: impl Fn(&MemberId) -> Option<Duration>) {
         for (member, track) in &mut self.tracks {
             let Some(contact) = contact(member) else {
@@ -235,7 +235,7 @@ impl Monitor {
         }
     }
 
-    /// Judges the members that a quiesced leader has left out. Node heartbeats vouch for all other members.
+    /// Judges the members that a quiesced leader has left out. All others acknowledge its node heartbeats.
     pub(crate) fn judge_absent(
         &mut self,
         now: Duration,

@@ -185,7 +185,7 @@ impl Checkup {
             if !quiescence.is_quiesced() {
                 return self.judge(host, measured, quiescence.take_rest());
             }
-            // A quiesced group wakes if a node heartbeat is missing.
+            // A quiesced group wakes if a node heartbeat is missing, or is not acknowledged.
             let absent = quiescence.left_out()?;
             let timing = host.node()?.timing();
             Some(

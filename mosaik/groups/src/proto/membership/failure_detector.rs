@@ -9,8 +9,8 @@
 //! ([`FailureDetector::new`]). Time after the last confirmation never counts. Silence may be
 //! underestimated by at most one such gap, and is never overestimated.
 //!
-//! A quiesced leader gets node heartbeats instead of confirmations. That time counts only against the
-//! members that the leader has left out ([`FailureDetector::count_rest`]). The leader notices a member's
+//! A quiesced leader gets only the acknowledgements of its node heartbeats. That time counts only against
+//! the members that the leader has left out ([`FailureDetector::count_rest`]). The leader notices a member's
 //! return at its next report, so that time may be too long by one interval.
 
 use std::{collections::BTreeSet, time::Duration};
