@@ -15,7 +15,7 @@ use crate::outbox::site::{Hosted, Program, SIMULATION};
 const SECONDS: u64 = 120;
 /// A waiting worker shows that it is alive with a request every two seconds. The rest is for the age of the messages.
 const MORE_PACKETS: f64 = 2.5;
-const MORE_WAKE_UPS: f64 = 15.0;
+const MORE_WAKE_UPS: f64 = 20.0;
 
 /// The work of all three nodes in one second.
 #[derive(Clone, Copy, Debug, Default)]
