@@ -16,6 +16,9 @@ use crate::{
     table::Table,
 };
 
+/// How often a busy client checks that its member is alive.
+const PING_INTERVAL: Duration = Duration::from_millis(100);
+
 /// Measures each selected row once.
 pub(crate) async fn run(plan: &Plan, table: &mut Table) -> anyhow::Result<()> {
     if plan.has_any(&[Case::IdleKillMean, Case::IdleKillWorst]) {
@@ -52,9 +55,11 @@ async fn kill_idle_leaders(plan: &Plan) -> anyhow::Result<Vec<Duration>> {
 
 async fn kill_busy_leaders(plan: &Plan) -> anyhow::Result<Vec<Duration>> {
     let mut waits = Vec::new();
-    for _ in 0..plan.kills() {
+    for kill in 0..plan.kills() {
         let mut cluster = start(plan).await?;
         let (leader, _) = cluster.roles().await?;
+        // Otherwise each kill would meet the client's pings in the same phase.
+        sleep(PING_INTERVAL.mul_f64(kill as f64 / plan.kills() as f64)).await;
         waits.push(
             cluster
                 .fail_over_under_load(leader, MANY, plan.span())
