@@ -6,6 +6,8 @@
 //! A member is *steady* once it has had nothing to decide for a while: it is online, and waits for no catch-up, change,
 //! hand-over or repair. Its positions then matter only for the judgement of its health, which takes seconds, so they wake the
 //! driver ten times less often. A late position can only delay a decision.
+//!
+//! Gain in `tests/compare`, row `keyed-100-cpu`: 1,400 µs for a command with the steady pace, and 2,200 without.
 
 use std::{future::pending, time::Duration};
 

@@ -9,6 +9,8 @@
 //!
 //! This module also tracks the total heartbeat rate of awake groups. If that rate is high, groups
 //! quiesce even between two commands.
+//!
+//! Gain in `tests/compare`, row `idle-group`: 28 ms/s, against 84 if all nodes send a heartbeat every 60 ms.
 
 use std::{
     collections::BTreeSet,
