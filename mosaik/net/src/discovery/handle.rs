@@ -326,7 +326,7 @@ impl Discovery {
         let shared = self.shared.clone();
         let addr = addr.into();
         self.shared.tasks.spawn(async move {
-            let dialed = shared.dial(&addr).await;
+            let dialed = shared.meet(&addr).await;
             if let Err(Err(error)) = reply.send(dialed.map(drop).map_err(DialError::from)) {
                 tracing::debug!(peer = %addr.peer.short(), %error, "dial failed");
             }

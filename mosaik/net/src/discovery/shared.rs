@@ -93,6 +93,8 @@ pub(super) enum Input {
     Gone(PeerId, Vec<(PeerId, Version)>),
     /// Redialing a lost peer ended with a connection or a timeout.
     Redialed(PeerId),
+    /// This node dialed a peer to learn its catalog, but got a connection that the peer had dialed.
+    DialCrossed(PeerId),
     /// The fetch of a peer's entry finished.
     Fetched(PeerId),
     /// The fetch of a peer's pages finished.
@@ -249,6 +251,19 @@ impl DiscoveryInner {
             Err(None) => {}
         }
         outcome
+    }
+
+    /// Dials a peer in order to learn its catalog, for example a bootstrap peer.
+    ///
+    /// The driver starts an exchange on a connection that this node has dialed. But the pool may
+    /// return a connection that the peer has dialed, perhaps only for a probe, and then neither
+    /// side would start one.
+    pub(super) async fn meet(&self, addr: &PeerAddr) -> Result<Connection, ConnectError> {
+        let connection = self.dial(addr).await?;
+        if !connection.dialed() {
+            self.send_input(Input::DialCrossed(addr.peer)).await;
+        }
+        Ok(connection)
     }
 
     /// Dials a peer, recording a refusal.

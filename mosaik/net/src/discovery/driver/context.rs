@@ -49,6 +49,8 @@ pub(super) enum Timer {
     },
     /// Exchange catalogs with some peer.
     Sync,
+    /// Exchange catalogs with a peer whose dial has crossed ours, if the peer is still unknown.
+    Meet(PeerId),
     /// Try to reach a lost peer.
     Revisit,
     /// Sign a superseding entry that the rate limit has deferred.

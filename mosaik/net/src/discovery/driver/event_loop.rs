@@ -59,6 +59,8 @@ const MAINTENANCE: Duration = Duration::from_secs(1);
 const INPUT_BATCH: usize = 128;
 /// The age at which gossip should have delivered an entry.
 const GOSSIP_OVERDUE: Duration = Duration::from_secs(5);
+/// How long a peer whose dial has crossed ours gets to start the exchange, before this node starts it.
+const EXCHANGE_OVERDUE: Duration = Duration::from_millis(500);
 /// Maximum number of returned peers that are announced from one batch of an exchange. After a partition, a batch brings
 /// hundreds, and further exchanges spread those more cheaply.
 const MAX_RETURNS: usize = 4;
@@ -202,6 +204,12 @@ impl Driver {
                     self.exchanges.sync_periodically(&mut self.cx, neighbours);
                 }
                 Timer::Settle => self.exchanges.settle(&self.cx, self.gossip.neighbours()),
+                Timer::Meet(peer) => {
+                    // A peer that has dialed only to probe our previous incarnation starts no exchange.
+                    if self.cx.catalog.live(&peer).is_none() && self.cx.peers.is_connected(&peer) {
+                        self.exchanges.sync_soon(&self.cx, peer);
+                    }
+                }
                 Timer::Revisit => {
                     if let Some(peer) = self.lost.revisit(&mut self.cx, self.exchanges.syncing()) {
                         self.exchanges.sync_soon(&self.cx, peer);
@@ -292,6 +300,11 @@ impl Driver {
                     .begin_probes(&mut self.cx, self.lost.redialed().len());
             }
             Input::Redialed(peer) => self.lost.on_redialed(&self.cx, &peer),
+            Input::DialCrossed(peer) => {
+                // The peer usually starts the exchange, and waiting for it avoids doing the work twice.
+                let delay = EXCHANGE_OVERDUE * self.cx.patience();
+                self.cx.timers.set(delay, Timer::Meet(peer));
+            }
             Input::Gone(from, gone) => self.on_gone(from, gone),
             Input::Pages(peer, pages) => {
                 let ids: Vec<_> = pages.iter().map(|page| *page.id()).collect();

@@ -34,7 +34,7 @@ async fn dial(shared: Arc<DiscoveryInner>, addr: PeerAddr) {
     let mut backoff = BACKOFF;
     loop {
         update(&shared, &peer, |status| status.dialing = true);
-        let outcome = shared.dial(&addr).await;
+        let outcome = shared.meet(&addr).await;
         update(&shared, &peer, |status| status.dialing = false);
         match outcome {
             Ok(connection) => {

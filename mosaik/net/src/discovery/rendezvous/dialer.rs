@@ -50,7 +50,7 @@ pub(in crate::discovery) async fn run(shared: Arc<DiscoveryInner>) {
 }
 
 async fn dial(shared: Arc<DiscoveryInner>, addr: PeerAddr) {
-    let outcome = shared.dial(&addr).await;
+    let outcome = shared.meet(&addr).await;
     if let Err(error) = &outcome {
         tracing::debug!(peer = %addr.peer.short(), %error, "failed to dial a candidate");
     }

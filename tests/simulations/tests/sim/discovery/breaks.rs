@@ -89,6 +89,31 @@ fn short_outage_delists_and_relists_node() {
     }
 }
 
+/// The peers probe a crashed node for some seconds. If it restarts meanwhile, their dials cross its
+/// own, and the dials of the lower peer ids win. A probe starts no exchange of catalogs.
+#[test]
+#[ignore = "long"]
+fn node_restarted_during_probes_finds_its_peers() {
+    const LIMIT: Duration = Duration::from_secs(3);
+    for (seed, millis) in (0..).zip((3000..5000).step_by(100)) {
+        let world = World::new(seed);
+        world.run(async {
+            let (hosts, networks) = nodes(&world, 6).await;
+            let highest = hosts.iter().max_by_key(|host| host.peer()).unwrap();
+            let downtime = Duration::from_millis(millis);
+            highest.crash().await;
+            world.sleep(downtime).await;
+            let built = highest.run(highest.builder("breaks", &hosts).build()).await;
+            let restarted = [built.unwrap().unwrap()];
+            let found = time(&world, listed(&restarted, |_| networks.len() - 1)).await;
+            assert!(
+                found <= LIMIT,
+                "seed {seed}: peers found after {found:?}, following a downtime of {downtime:?}"
+            );
+        });
+    }
+}
+
 /// Receives and counts numbers, asserting that they start at 0 and have no gap.
 async fn take(mut numbers: Consumer<Number>, taken: &Cell<u64>) {
     while let Some(event) = numbers.next_event().await {
