@@ -1,4 +1,4 @@
-//! Serves a page of a collection, or an item with its version, to a client that lacks the store's types.
+//! Serves a page of a collection, or an item with its version, to a client, which has no replica.
 //!
 //! Unlike a [reading](super::reading), these requests leave nothing behind on the member. Each one is a
 //! linearizable query of its own, so any member can serve the next page, at any later time.
@@ -29,11 +29,16 @@ pub(crate) struct Request {
     pub(crate) wanted: Wanted,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Wanted {
     Page(Range),
     /// The item of a map with this encoded key. A cell ignores the key.
     Item(Bytes),
+    /// The item with this encoded key or index, without a version. It comes as a page of one row, or of none.
+    Row(Bytes),
+    /// The first item, or the only value of a collection such as a counter. It comes as a page too.
+    First,
+    Len,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -44,6 +49,7 @@ pub(crate) enum Response {
     /// This member has other types than the client expects.
     OtherTypes,
     Error(PageError),
+    Len(usize),
 }
 
 impl Wanted {
@@ -60,6 +66,15 @@ impl Wanted {
             Self::Item(key) => state.stamped_row(key, rules).map(|found| {
                 Response::Item(found.map(|(row, stamp)| (row, Mark { origin, stamp })))
             }),
+            Self::Row(key) => match state.row(key, rules) {
+                Ok((_, row)) => Ok(Response::Page(Vec::from_iter(row), None)),
+                Err(why) => Err(PageError::Failed(why)),
+            },
+            Self::First => match state.rows(rules).next().transpose() {
+                Ok(row) => Ok(Response::Page(Vec::from_iter(row), None)),
+                Err(why) => Err(PageError::Failed(why)),
+            },
+            Self::Len => Ok(Response::Len(state.item_count())),
         };
         answered.unwrap_or_else(Response::Error)
     }

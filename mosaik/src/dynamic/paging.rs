@@ -1,6 +1,6 @@
 //! Reads a collection page by page, and single items with their versions.
 
-use std::sync::Arc;
+use std::{ops::Bound, sync::Arc};
 
 use data_encoding::BASE64URL_NOPAD;
 use mosaik_base::{schema::JsonText, wire};
@@ -159,9 +159,10 @@ impl PageOptions {
             Ok(place) if is_place(shape, &place) => Ok(place.into()),
             _ => Err(ErrorKind::Invalid.because("the cursor is not the `next` of a page")),
         };
+        let start = bound(&self.from)?.map_or(Bound::Unbounded, Bound::Included);
+        let end = bound(&self.to)?.map_or(Bound::Unbounded, Bound::Excluded);
         Ok(Range {
-            from: bound(&self.from)?,
-            to: bound(&self.to)?,
+            span: (start, end),
             after: self.after.as_ref().map(place).transpose()?,
             limit: self.limit,
         })

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mosaik_base::schema::Schema;
+use mosaik_base::schema::{FullSchema, Schema};
 
 use super::{
     model::{GroupSchema, Role},
@@ -52,6 +52,11 @@ impl GroupSchema {
     /// The type of a method's arguments, result or reads. Unlike `methods`, this covers the commands of layers.
     pub(crate) fn type_of(&self, role: Role, method: u64) -> Option<&Schema> {
         Some(&self.parts.get(&(role, method))?.full.schema)
+    }
+
+    /// The type of a command's result, with all that a conversion needs.
+    pub fn output_of(&self, command: u64) -> Option<&Arc<FullSchema>> {
+        Some(&self.parts.get(&(Role::Output, command))?.full)
     }
 
     /// The name of a command, or its number in hex if this schema lacks the command.

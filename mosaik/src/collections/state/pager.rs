@@ -5,6 +5,8 @@
 //! begins after that place, even if the item has been removed since. So a member keeps nothing between two
 //! pages, and an item that keeps its place is listed exactly once.
 
+use std::ops::Bound;
+
 use bytes::Bytes;
 use mosaik_base::{
     error_text::ErrorText,
@@ -20,12 +22,10 @@ const MAX_BYTES: usize = 256 * 1024;
 const MAX_ROWS: u32 = 10_000;
 
 /// The items that a reader asks for.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Range {
-    /// The lowest encoded key or index.
-    pub(crate) from: Option<Bytes>,
-    /// The encoded key or index before which the range ends.
-    pub(crate) to: Option<Bytes>,
+    /// The first and the last key or index, encoded.
+    pub(crate) span: (Bound<Bytes>, Bound<Bytes>),
     /// The encoded place at which the previous page has ended.
     pub(crate) after: Option<Bytes>,
     pub(crate) limit: u32,
@@ -75,16 +75,28 @@ impl<'a> Pager<'a> {
         self.rules
     }
 
-    /// Returns the lowest key of the range, and the key before which the range ends.
-    pub(crate) fn bounds<K: DeserializeOwned>(&self) -> Result<[Option<K>; 2], PageError> {
-        let from = decode(&self.range.from, "the start of the range")?;
-        let to = decode(&self.range.to, "the end of the range")?;
-        Ok([from, to])
+    /// Returns the keys that are left for this page, in a collection whose places are its keys.
+    pub(crate) fn span<K: Ord + DeserializeOwned>(
+        &self,
+    ) -> Result<(Bound<K>, Bound<K>), PageError> {
+        let (start, end) = &self.range.span;
+        let start = decode_bound(start, "the start of the range")?;
+        let end = decode_bound(end, "the end of the range")?;
+        let Some(last) = self.after::<K>()? else {
+            return Ok((start, end));
+        };
+        // A cursor from before the range must not widen it.
+        if let Bound::Included(first) | Bound::Excluded(first) = &start
+            && last < *first
+        {
+            return Ok((start, end));
+        }
+        Ok((Bound::Excluded(last), end))
     }
 
     /// Fails if the reader has asked for a range. Call this if the places are not ordered by key.
     pub(crate) fn reject_bounds(&self) -> Result<(), PageError> {
-        if self.range.from.is_some() || self.range.to.is_some() {
+        if !matches!(self.range.span, (Bound::Unbounded, Bound::Unbounded)) {
             let why = "only a `SortedMap` and a `Vec` can be read in ranges";
             return Err(PageError::Invalid(why.into()));
         }
@@ -93,7 +105,8 @@ impl<'a> Pager<'a> {
 
     /// Returns the place after which the page begins.
     pub(crate) fn after<P: DeserializeOwned>(&self) -> Result<Option<P>, PageError> {
-        decode(&self.range.after, "the cursor")
+        let after = self.range.after.as_ref();
+        after.map(|place| decode(place, "the cursor")).transpose()
     }
 
     /// Offers the next item. Returns `false` if the page has no room for it.
@@ -118,7 +131,17 @@ impl<'a> Pager<'a> {
     }
 }
 
-fn decode<T: DeserializeOwned>(bytes: &Option<Bytes>, name: &str) -> Result<Option<T>, PageError> {
-    let decoded = bytes.as_deref().map(wire::decode).transpose();
-    decoded.map_err(|error| PageError::invalid(name, &error))
+fn decode_bound<K: DeserializeOwned>(
+    bound: &Bound<Bytes>,
+    name: &str,
+) -> Result<Bound<K>, PageError> {
+    Ok(match bound {
+        Bound::Included(key) => Bound::Included(decode(key, name)?),
+        Bound::Excluded(key) => Bound::Excluded(decode(key, name)?),
+        Bound::Unbounded => Bound::Unbounded,
+    })
+}
+
+fn decode<T: DeserializeOwned>(bytes: &[u8], name: &str) -> Result<T, PageError> {
+    wire::decode(bytes).map_err(|error| PageError::invalid(name, &error))
 }

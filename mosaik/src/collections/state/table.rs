@@ -199,15 +199,8 @@ where
     where
         K: Serialize + DeserializeOwned,
     {
-        let [from, to] = pager.bounds::<K>()?;
-        let after = pager.after::<K>()?;
-        let start = match (&from, &after) {
-            (_, Some(last)) if after >= from => Bound::Excluded(last),
-            (Some(from), _) => Bound::Included(from),
-            (None, _) => Bound::Unbounded,
-        };
-        let end = to.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
-        for (key, item) in range(self, (start, end)) {
+        let span = pager.span::<K>()?;
+        for (key, item) in range(self, as_ref(&span)) {
             if !pager.add(key, row(key, item))? {
                 break;
             }

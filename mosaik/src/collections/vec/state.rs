@@ -1,6 +1,9 @@
 //! The state machine of a vector.
 
-use std::hash::{Hash as _, Hasher};
+use std::{
+    hash::{Hash as _, Hasher},
+    ops::{Bound, RangeBounds as _},
+};
 
 use imbl::Vector;
 use mosaik_base::{
@@ -368,9 +371,13 @@ impl<T: Value> State for VecState<T> {
     }
 
     fn page(&self, pager: &mut Pager<'_>) -> Result<(), PageError> {
-        let [from, to] = pager.bounds::<u64>()?;
-        let following = pager.after::<u64>()?.map(|last| last.saturating_add(1));
-        for index in from.max(following).unwrap_or(0)..to.unwrap_or(u64::MAX) {
+        let span = pager.span::<u64>()?;
+        let first = match span.0 {
+            Bound::Included(index) => index,
+            Bound::Excluded(index) => index.saturating_add(1),
+            Bound::Unbounded => 0,
+        };
+        for index in (first..u64::MAX).take_while(|index| span.contains(index)) {
             let Some(value) = self.get(index) else {
                 break;
             };
