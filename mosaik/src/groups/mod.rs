@@ -230,10 +230,11 @@ pub(crate) mod layer {
     };
     pub use mosaik_groups::machine::layer::Layer;
     pub(crate) use mosaik_groups::{
+        client::{local_group::LocalGroup, pages::MAX_WAIT, session::ClientSession},
         common::{
             assignment::{Exit, Gate},
             guard::refuse,
-            hooks::{Locator, Placer, Reporter, Responder},
+            hooks::{HeldQueries, Locator, Placer, Reporter, Responder},
             principal::Principal,
             right::Right,
         },

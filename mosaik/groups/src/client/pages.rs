@@ -19,8 +19,8 @@ use crate::{
 /// The number of the query. No method can have this name. A cursor is in the request, and follows the page.
 pub const FOLLOW_FROM: u64 = number("mosaik::follow_from");
 
-/// A wait ends after this time, so that an event follower notices another charter.
-const MAX_WAIT: Duration = Duration::from_secs(2);
+/// A member holds a query for at most this time, so that the client notices another charter.
+pub const MAX_WAIT: Duration = Duration::from_secs(2);
 
 /// A client's cursor, and the BLAKE3 digest of the schema that it has.
 pub(crate) type PageRequest = (Cursor, [u8; 32]);

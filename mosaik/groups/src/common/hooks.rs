@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use mosaik_base::{
+    error_text::ErrorText,
     id::{GroupId, PeerId},
     rt::watch,
     status::LayerStatus,
@@ -25,6 +26,15 @@ pub trait Responder: Send + Sync {
     fn action(&self, _request: &[u8]) -> Option<String> {
         None
     }
+}
+
+/// Answers the queries of clients that wait for news, which is also known as long polling.
+///
+/// No read barrier precedes such a query, so that it costs the group nothing while it waits.
+pub trait HeldQueries: Send + Sync {
+    /// Returns `None` for an ordinary query. Otherwise the future should complete within
+    /// [`MAX_WAIT`](crate::client::pages::MAX_WAIT), with the encoded answer.
+    fn answer<'a>(&'a self, query: &'a [u8]) -> Option<BoxFuture<'a, Result<Vec<u8>, ErrorText>>>;
 }
 
 /// Adds a layer's part to the status of a member.

@@ -1,10 +1,10 @@
 //! Serves the commands and queries of clients that are not members.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{future::poll_fn, pin::pin, sync::Arc, task::Poll, time::Duration};
 
 use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
-use mosaik_base::{id::PeerId, rt, wire};
+use mosaik_base::{error_text::ErrorText, id::PeerId, rt, wire};
 use mosaik_net::{
     tickets::NotAdmitted,
     transport::{Halves, Link, LinkError, within},
@@ -21,7 +21,7 @@ use crate::{
         via_member::MemberRoute,
         with_cursor::{WITH_CURSOR, read_settled},
     },
-    common::error::Refusal,
+    common::{error::Refusal, guard::guarded},
     leader::{
         proposer::{InFlight, MAX_ITEM, ReplyTo, ask},
         request_server::{self, RequestHandler, Responder, Work},
@@ -201,13 +201,17 @@ impl Gateway {
     }
 
     /// Answers a linearizable query. The state includes every command acknowledged before the query
-    /// arrived. Only [`GLANCE`] may see an older state.
+    /// arrived. Only [`GLANCE`] and the queries that wait for news may see an older state.
     pub(crate) async fn query(&self, query: &[u8]) -> Answered {
         if let Some(answer) = self.follow(query).await {
             return Ok(answer);
         }
         let later = || SubmitError::NotLeader { leader: None };
         let shared = self.local_member.shared();
+        let held_queries = shared.held_queries.get();
+        if let Some(held) = held_queries.and_then(|queries| queries.answer(query)) {
+            return self.hold(held).await.ok_or_else(later);
+        }
         if !query.starts_with(&const { number(GLANCE) }.to_le_bytes()) {
             let mut read = pin!(ClientSession::read(shared));
             for waits in 1.. {
@@ -233,6 +237,29 @@ impl Gateway {
             version,
             bytes: bytes.into(),
         }))
+    }
+
+    /// Waits for the answer to a held query. Returns `None` if the client should ask another member.
+    async fn hold(
+        &self,
+        mut held: BoxFuture<'_, Result<Vec<u8>, ErrorText>>,
+    ) -> Option<Result<Answer, Unanswered>> {
+        let shared = self.local_member.shared();
+        // Without a leader, this member would take its own isolation for a lack of news.
+        let is_informed = || self.route().is_some() && !shared.holds_calls() && self.is_served();
+        if !is_informed() {
+            return None;
+        }
+        // The answer runs the user's code, such as the `Ord` of a key.
+        let answer = poll_fn(|cx| match guarded(|| held.poll_unpin(cx)) {
+            Ok(polled) => polled.map_err(|why| Unanswered::Encoding(why.into())),
+            Err(message) => Poll::Ready(Err(Unanswered::Panicked(message.into()))),
+        });
+        let answer = answer.await.map(|bytes| Answer {
+            version: shared.progress().get().unwrap_or(0),
+            bytes: bytes.into(),
+        });
+        is_informed().then_some(answer)
     }
 
     /// Whether the replica still runs. After a repair, the shared state may be an older snapshot.

@@ -21,6 +21,7 @@ use mosaik_base::{
 use mosaik_groups::{
     client::{
         local_group::LocalGroup,
+        pages::MAX_WAIT,
         pending_command::{PendingCommand, check_len},
         session::ClientSession,
         with_cursor,
@@ -33,7 +34,7 @@ use mosaik_groups::{
     },
     leader::permit::Permit,
     machine::{MAX_COMMANDS, StateMachine, lost_event, write_checked},
-    message::client::Unanswered,
+    message::client::{Answer, Unanswered},
     proto::founding::charter::CharterId,
     remote::Connected,
 };
@@ -285,20 +286,35 @@ impl Caller {
             .answered(began, ClientSession::query(&self.shared, query))
             .await
         {
-            Ok(answered) => answered.and_then(|answer| match answer {
-                Ok(answer) => Ok(answer.bytes),
-                Err(Unanswered::Unknown { query, peer }) => Err(match query {
-                    Some(query) => self.shared.unsupported(query, peer),
-                    None => GroupError::Refused(Refusal::Machine),
-                }),
-                Err(Unanswered::Panicked(message)) => Err(GroupError::QueryPanicked(message)),
-                Err(Unanswered::Encoding(why)) => Err(GroupError::ResultEncoding(why)),
-            }),
+            Ok(answered) => answered.and_then(|answer| self.bytes_of(answer)),
             Err(GaveUp::Absent) => Err(GroupError::UnknownKey(self.shared.name().into())),
             Err(GaveUp::Late) => Err(unanswered(&self.shared, began)),
         };
         metrics::query_ended(timing.end(verdict(result.as_ref().err())));
         result
+    }
+
+    /// Sends a query that a member holds until it has news. The wait is no latency, so it enters no metric.
+    pub(crate) async fn held_query(&self, query: Bytes) -> Result<Bytes, GroupError> {
+        let began = rt::now();
+        let limit = self.timeout.saturating_add(MAX_WAIT);
+        match rt::timeout(limit, ClientSession::query(&self.shared, &query)).await {
+            Ok(answer) => self.bytes_of(answer?),
+            Err(_) => Err(unanswered(&self.shared, began)),
+        }
+    }
+
+    /// Returns the encoded answer to a query, or the reason why the member has none.
+    pub(super) fn bytes_of(&self, answer: Result<Answer, Unanswered>) -> Result<Bytes, GroupError> {
+        match answer {
+            Ok(answer) => Ok(answer.bytes),
+            Err(Unanswered::Unknown { query, peer }) => Err(match query {
+                Some(query) => self.shared.unsupported(query, peer),
+                None => GroupError::Refused(Refusal::Machine),
+            }),
+            Err(Unanswered::Panicked(message)) => Err(GroupError::QueryPanicked(message)),
+            Err(Unanswered::Encoding(why)) => Err(GroupError::ResultEncoding(why)),
+        }
     }
 }
 

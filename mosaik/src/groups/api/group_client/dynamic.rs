@@ -22,13 +22,12 @@ use mosaik_groups::{
         with_cursor,
     },
     common::{
-        error::{GroupError, Refusal, Unavailable},
+        error::{GroupError, Unavailable},
         options::Options,
         principal::Principal,
         status::{GroupStatus, Phase},
     },
     machine::Program,
-    message::client::Unanswered,
     proto::{cursor::Cursor, journal::each_event},
     schema::GroupSchema,
 };
@@ -130,15 +129,8 @@ impl DynamicClient {
         let began = rt::now();
         let query = numbered(number, arguments);
         let asked = rt::timeout(self.caller.timeout, ClientSession::query(shared, &query)).await;
-        match asked.map_err(|_| self.unavailable(began))?? {
-            Ok(answer) => Ok(answer.bytes),
-            Err(Unanswered::Unknown { query, peer }) => Err(match query {
-                Some(query) => shared.unsupported(query, peer),
-                None => GroupError::Refused(Refusal::Machine),
-            }),
-            Err(Unanswered::Panicked(message)) => Err(GroupError::QueryPanicked(message)),
-            Err(Unanswered::Encoding(why)) => Err(GroupError::ResultEncoding(why)),
-        }
+        let answer = asked.map_err(|_| self.unavailable(began))??;
+        self.caller.bytes_of(answer)
     }
 
     /// Like `query`, and also returns the cursor of the state that has answered. The group must declare events.
