@@ -17,6 +17,7 @@ use super::{
     store_state::States,
     transaction::{Outcome, Proposal, transact},
     ttl_task,
+    watch::serve::serve_clients,
 };
 use crate::groups::{
     Group, GroupBuilder, GroupError, Groups, Listing, Options, Refusal, Version, number,
@@ -102,6 +103,7 @@ pub(super) fn enter<L: Layout>(
         false => builder.observe(),
     };
     let store = store_of(&group);
+    serve_clients(&store, Replica::<L>::program);
     if writer {
         ttl_task::start(&store);
     }

@@ -1,41 +1,52 @@
-//! Change feeds: the changes of a collection, in the order in which this node applies them.
+//! Change feeds: the latest changes of a collection, for `changes_from` and for watches.
 //!
-//! Once the first feed is opened, the node keeps the latest changes of the collection in a ring. A
-//! feed is a position in that ring. If a feed needs changes that the ring does not hold, it
-//! receives a reset with the whole collection. One lock guards both the ring and the state, so the
-//! changes after a reset have no gap or overlap. A watcher on another node keeps the ring only
-//! while its reading is open.
+//! Every replica keeps the latest changes in a ring, each with the index of its log entry. So a cursor from one
+//! replica is valid on all others. A consumer that needs changes which the ring does not hold gets a reset
+//! instead. One lock guards both the ring and the state, so the changes after a reset have no gap or overlap.
 
 use std::{
     any::Any,
     collections::VecDeque,
     sync::{
-        Arc, Mutex,
+        Mutex,
         atomic::{AtomicBool, Ordering},
     },
 };
 
-use mosaik_base::rt::lock;
+use mosaik_base::rt::{self, Instant, lock};
 
 use super::{
     any_state::SharedState,
-    reading::{Source, Step},
+    reading::PAGE_ROWS,
     state::changes::AnyChanges,
+    watch::{
+        message::{Mark, Position},
+        waiters::{Filter, Waiters},
+    },
 };
 use crate::groups::{Cursor, TermStarts};
 
-/// Maximum number of changes per collection that a node keeps for its feeds.
-pub(super) const MAX_HELD: usize = 4096;
+/// The most changes in the ring of a collection that was never watched on this node. The ring then only bridges a
+/// watcher's move from another member, and a larger one would push the state out of the processor's caches.
+const MAX_HELD: usize = 4096;
+/// The most changes in the ring of a collection that has been watched on this node.
+const MAX_WATCHED: usize = 65_536;
+/// The most encoded keys and values in a ring, including the overwritten and removed values: 16 MiB.
+const MAX_BYTES: usize = 16 * 1024 * 1024;
+/// A batch ends with the change that reaches this size: 256 KiB.
+const BATCH_BYTES: usize = 256 * 1024;
 
-/// The latest changes of a collection, each with its version.
+/// The latest changes of a collection.
 struct Ring {
     held: Box<dyn AnyChanges>,
-    /// The version of each change in `held`.
-    versions: VecDeque<u64>,
+    /// The version and the size of each change in `held`.
+    tags: VecDeque<(u64, usize)>,
+    /// The sum of the sizes.
+    bytes: usize,
+    /// This number of changes is kept whatever their size is.
+    least: usize,
     /// The position of the oldest change in `held`. Changes are numbered in order.
     first: u64,
-    /// All changes up to this version were added or were not wanted.
-    version: u64,
     /// The ring holds every change after this version.
     since: u64,
 }
@@ -44,58 +55,66 @@ impl Ring {
     fn new(empty: Box<dyn AnyChanges>) -> Self {
         Self {
             held: empty,
-            versions: VecDeque::new(),
+            tags: VecDeque::new(),
+            bytes: 0,
+            least: 0,
             first: 0,
-            version: 0,
             since: 0,
         }
     }
 
     /// Takes the changes up to `version`. If they were not recorded, the ring has a gap.
-    fn add(&mut self, version: u64, changes: &mut dyn AnyChanges) {
+    fn add(&mut self, version: u64, changes: &mut dyn AnyChanges, capacity: usize) {
         match changes.recorded() {
             Some(count) => {
-                self.versions.resize(self.versions.len() + count, version);
+                for index in 0..count {
+                    let (entry, size) = changes.version_and_size(index);
+                    self.tags.push_back((entry, size));
+                    self.bytes += size;
+                }
                 self.held.append(changes);
-                // A large entry must not leave a large buffer behind.
-                changes.restart(true);
             }
             None => {
                 // Skip one position so that every feed detects the gap.
-                self.first += self.versions.len() as u64 + 1;
-                self.versions.clear();
-                self.held.restart(false);
+                self.first = self.end() + 1;
+                self.tags.clear();
+                self.bytes = 0;
+                self.held.restart(0);
                 self.since = version;
             }
         }
-        self.version = version;
-        while self.versions.len() > MAX_HELD
-            && let Some(oldest) = self.versions.pop_front()
+        // A large entry must not leave a large buffer behind.
+        changes.restart(0);
+        while self.exceeds(capacity)
+            && let Some((oldest, size)) = self.tags.pop_front()
         {
             self.first += 1;
+            self.bytes -= size;
             self.since = oldest;
             self.held.drop_oldest();
         }
     }
 
-    /// Empties the ring, and returns the changes that it held.
-    fn forget(&mut self, empty: Box<dyn AnyChanges>) -> Box<dyn AnyChanges> {
-        self.first += self.versions.len() as u64;
-        self.since = self.version;
-        self.versions = VecDeque::new();
-        std::mem::replace(&mut self.held, empty)
+    fn exceeds(&self, capacity: usize) -> bool {
+        let len = self.tags.len();
+        len > capacity || (len > self.least && self.bytes > MAX_BYTES)
     }
 
-    /// Returns the position after the last change, and the latest version.
-    fn end(&self) -> (u64, u64) {
-        (self.first + self.versions.len() as u64, self.version)
+    /// Returns the position after the last change.
+    fn end(&self) -> u64 {
+        self.first + self.tags.len() as u64
+    }
+
+    /// Returns the number of held changes up to `version`.
+    fn count_until(&self, version: u64) -> usize {
+        self.tags.partition_point(|(at, _)| *at <= version)
     }
 
     /// Returns the position after the changes made so far up to `version`, or `None` if a later
     /// change is missing.
     fn position_after(&self, version: u64) -> Option<u64> {
         let is_held = self.since <= version;
-        is_held.then(|| self.first + self.versions.partition_point(|at| *at <= version) as u64)
+        is_held.then(|| self.first + self.count_until(version) as u64)
     }
 
     /// Returns the version of the change before a position, or the version at which the ring begins.
@@ -111,7 +130,8 @@ impl Ring {
         let index = position.checked_sub(self.first).ok_or(Missing)?;
         Ok(usize::try_from(index)
             .ok()
-            .and_then(|index| self.versions.get(index).copied()))
+            .and_then(|index| self.tags.get(index))
+            .map(|(version, _)| *version))
     }
 
     /// Returns the change at a position that the ring holds.
@@ -124,43 +144,82 @@ impl Ring {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Missing;
 
-/// The source of a collection's change feeds. Clones share the same ring.
-#[derive(Clone)]
-pub(super) struct Feed(Arc<FeedInner>);
-
-struct FeedInner {
+/// The source of a collection's change feeds and watches.
+pub(super) struct Feed {
     last: Mutex<FeedState>,
-    /// Whether changes are recorded. Written only under the lock.
-    wanted: AtomicBool,
+    /// Whether the collection has ever been watched on this node. A watcher may return, so this is never cleared.
+    is_watched: AtomicBool,
 }
 
 /// The latest changes of a collection and the resulting state.
 struct FeedState {
     ring: Ring,
     state: SharedState,
-    /// The place of `state`.
+    /// The last published entry, which need not have changed `state`.
     at: Cursor,
     /// The terms of the versions in the ring.
     terms: TermStarts,
-    /// Whether this node has ever opened a feed. Such a feed may resume, so recording never stops.
-    is_wanted_here: bool,
-    /// The number of [`Watcher`]s.
-    watchers: usize,
+    waiters: Waiters,
+}
+
+/// The next changes of a watcher.
+pub(super) struct Batch {
+    /// Clones of the changes, so that writers do not wait for the lock while the changes are encoded.
+    pub(super) changes: Vec<(Mark, Box<dyn Any + Send>)>,
+    pub(super) next: Position,
 }
 
 impl FeedState {
-    /// Whether the ring holds exactly the changes after a cursor that this node has reached.
+    fn move_to(&mut self, at: Cursor) {
+        if let Some(term) = at.term {
+            self.terms.add(at.after, term);
+        }
+        self.at = at;
+    }
+
+    /// Whether this node has reached a cursor, and its ring holds all changes that the cursor does not cover.
     fn continues(&self, from: &Cursor) -> bool {
-        let place = Cursor {
-            after: self.at.after,
-            term: self.at.term,
-            ..*from
-        };
-        // One version covers several entries, and each node groups the entries differently.
-        let position = self.ring.position_after(from.after);
-        place == self.at
-            && position.is_some_and(|at| self.ring.version_before(at) == from.after)
-            && !self.terms.has_lost(from)
+        let is_same_history = from.charter == self.at.charter
+            && from.import == self.at.import
+            && !self.terms.has_lost(from);
+        // The rest of an entry is counted from the entry's first change, so the ring must hold that one too.
+        let oldest = self.ring.since + u64::from(from.is_partial);
+        is_same_history && (oldest..=self.at.after).contains(&from.after)
+    }
+
+    /// Collects the matching changes after a position, or returns `None` if the ring cannot continue there.
+    fn batch(&self, filter: &Filter, from: Position) -> Option<Batch> {
+        if !self.continues(&from.cursor) {
+            return None;
+        }
+        let ring = &self.ring;
+        let mut mark = (from.cursor.after, from.seen);
+        let mut start = ring.count_until(from.cursor.after);
+        if from.cursor.is_partial {
+            let entry_start = ring.count_until(from.cursor.after - 1);
+            start = start.min(entry_start + from.seen as usize);
+        }
+
+        let mut changes = Vec::new();
+        let mut bytes = 0;
+        for (index, &(version, size)) in (start..).zip(ring.tags.range(start..)) {
+            let before = mark;
+            mark = match version == mark.0 {
+                true => (version, mark.1 + 1),
+                false => (version, 1),
+            };
+            if !filter.matches(ring.held.key(index)) {
+                continue;
+            }
+            if changes.len() == PAGE_ROWS as usize || bytes >= BATCH_BYTES {
+                let next = Position::within(self.at, before);
+                return Some(Batch { changes, next });
+            }
+            bytes += size;
+            changes.push((mark, self.state.copy_change(ring.held.at(index))));
+        }
+        let next = Position::after(self.at);
+        Some(Batch { changes, next })
     }
 }
 
@@ -171,100 +230,114 @@ impl Feed {
             state: empty,
             at: Cursor::START,
             terms: TermStarts::default(),
-            is_wanted_here: false,
-            watchers: 0,
+            waiters: Waiters::default(),
         };
-        Self(Arc::new(FeedInner {
+        Self {
             last: Mutex::new(last),
-            wanted: AtomicBool::new(false),
-        }))
+            is_watched: AtomicBool::new(false),
+        }
     }
 
-    pub(super) fn is_wanted(&self) -> bool {
-        self.0.wanted.load(Ordering::Acquire)
+    /// The most changes that the ring holds.
+    pub(super) fn capacity(&self) -> usize {
+        match self.is_watched.load(Ordering::Relaxed) {
+            true => MAX_WATCHED,
+            false => MAX_HELD,
+        }
     }
 
-    /// Turns on the recording of changes for good.
-    fn want(&self) {
-        let mut last = lock(&self.0.last);
-        last.is_wanted_here = true;
-        self.0.wanted.store(true, Ordering::Release);
+    /// Enlarges the ring for good.
+    pub(super) fn note_watched(&self) {
+        self.is_watched.store(true, Ordering::Relaxed);
     }
 
     /// Stores `state` at the cursor, along with the changes that produced it if they were recorded.
     pub(super) fn add(&self, at: Cursor, state: SharedState, changes: &mut dyn AnyChanges) {
-        let mut last = lock(&self.0.last);
-        if !self.is_wanted() {
-            changes.restart(false);
+        let mut last = lock(&self.last);
+        match changes.recorded() {
+            Some(count) => {
+                let before = last.at;
+                let keys = (0..count).map(|index| changes.key(index));
+                last.waiters.wake(keys, before);
+            }
+            None => {
+                last.terms.clear();
+                // No ring continues this cursor, so the watchers reset.
+                last.waiters.wake_all(Cursor::START);
+            }
         }
-        if changes.recorded().is_none() {
-            last.terms.clear();
-        }
-        if let Some(term) = at.term {
-            last.terms.add(at.after, term);
-        }
-        last.ring.add(at.after, changes);
+        last.ring.add(at.after, changes, self.capacity());
         last.state = state;
-        last.at = at;
+        last.move_to(at);
+    }
+
+    /// Notes that the entries up to the cursor have left the collection as it was.
+    pub(super) fn pass(&self, at: Cursor) {
+        lock(&self.last).move_to(at);
     }
 
     /// Returns the published state.
     pub(super) fn state(&self) -> SharedState {
-        lock(&self.0.last).state.clone()
+        self.latest().0
     }
 
-    /// Yields the published state and, if the reader `watches`, the later changes.
-    pub(super) fn source(&self, watches: bool) -> Source {
-        if !watches {
-            let mut state = Some(self.state());
-            return Box::new(move |_| Some(Step::Reset(state.take()?)));
+    /// Returns the published state, and the cursor after which its changes follow.
+    pub(super) fn latest(&self) -> (SharedState, Cursor) {
+        let last = lock(&self.last);
+        (last.state.clone(), last.at)
+    }
+
+    /// Returns the index of the last published entry.
+    pub(super) fn version(&self) -> u64 {
+        lock(&self.last).at.after
+    }
+
+    /// Returns the matching changes after a position. If there are none, waits for them until the deadline.
+    /// Returns `None` if the watcher needs a reset.
+    pub(super) async fn wait(
+        &self,
+        filter: &Filter,
+        mut from: Position,
+        deadline: Instant,
+    ) -> Option<Batch> {
+        loop {
+            let (id, mut woken) = {
+                let mut last = lock(&self.last);
+                let batch = last.batch(filter, from)?;
+                // A watcher within an entry must learn at once that the entry has ended.
+                if !batch.changes.is_empty() || from.cursor.is_partial || rt::now() >= deadline {
+                    return Some(batch);
+                }
+                last.waiters.add(filter)
+            };
+            let _waiting = Waiting {
+                feed: self,
+                filter,
+                id,
+            };
+            // Nothing has matched before the wake-up, so the watcher skips the changes of all other keys.
+            let quiet_until = match rt::timeout_at(deadline, &mut woken).await {
+                Ok(Ok(cursor)) => cursor,
+                Ok(Err(_)) | Err(_) => {
+                    let last = lock(&self.last);
+                    woken.try_recv().unwrap_or(last.at)
+                }
+            };
+            from = Position::after(quiet_until);
         }
-        let watcher = Watcher::new(self);
-        let mut cursor = FeedCursor::default();
-        // An empty state can encode changes, and keeps no data alive.
-        let encoder = lock(&self.0.last).state.empty();
-        Box::new(move |rules| {
-            let mut reset = None;
-            let mut copy = None;
-            cursor.next(watcher.feed(), false, &mut |state, change| match change {
-                Some(change) => copy = Some(state.copy_change(change)),
-                None => reset = Some(Step::Reset(state.clone())),
-            });
-            // Writers must not wait for the lock while a change is encoded.
-            reset.or_else(|| Some(Step::Change(encoder.change_row(&*copy?, rules))))
-        })
     }
 }
 
-/// Keeps the recording of changes on, for a reader on another node.
-struct Watcher(Feed);
-
-impl Watcher {
-    fn new(feed: &Feed) -> Self {
-        let mut last = lock(&feed.0.last);
-        last.watchers += 1;
-        feed.0.wanted.store(true, Ordering::Release);
-        Self(feed.clone())
-    }
-
-    fn feed(&self) -> &Feed {
-        &self.0
-    }
+/// Removes a waiter when its request ends or is cancelled.
+struct Waiting<'a> {
+    feed: &'a Feed,
+    filter: &'a Filter,
+    id: u64,
 }
 
-impl Drop for Watcher {
+impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        let feed = &self.feed().0;
-        let mut last = lock(&feed.last);
-        last.watchers -= 1;
-        if last.watchers == 0 && !last.is_wanted_here {
-            feed.wanted.store(false, Ordering::Release);
-            let empty = last.state.new_changes();
-            let held = last.ring.forget(empty);
-            // Writers must not wait while the changes are freed.
-            drop(last);
-            drop(held);
-        }
+        lock(&self.feed.last).waiters.remove(self.filter, self.id);
     }
 }
 
@@ -285,8 +358,8 @@ pub(super) type Visit<'a> = &'a mut (dyn FnMut(&SharedState, Option<&dyn Any>) +
 impl FeedCursor {
     /// Opens a feed for this node, which continues after `from` if it can.
     pub(super) fn open(feed: &Feed, from: Cursor) -> Self {
-        feed.want();
-        let last = lock(&feed.0.last);
+        let mut last = lock(&feed.last);
+        last.ring.least = MAX_HELD;
         Self {
             position: last.ring.position_after(from.after),
             known: from.after,
@@ -307,12 +380,12 @@ impl FeedCursor {
     ///
     /// `is_ahead` means that this node had not applied the version `known` when the wait began.
     pub(super) fn next(&mut self, feed: &Feed, is_ahead: bool, visit: Visit<'_>) -> Option<Cursor> {
-        let last = lock(&feed.0.last);
+        let last = lock(&feed.last);
         let ring = &last.ring;
         // The first publication resets every feed.
-        let is_reached = last.at != Cursor::START && (!is_ahead || ring.version >= self.known);
+        let is_reached = last.at != Cursor::START && (!is_ahead || last.at.after >= self.known);
         let from = self.unchecked.take_if(|_| is_reached);
-        if from.is_some_and(|from| !last.continues(&from)) {
+        if from.is_some_and(|from| from.is_partial || !last.continues(&from)) {
             self.position = None;
         }
         while let Some(at) = self.position {
@@ -333,9 +406,9 @@ impl FeedCursor {
             visit(&last.state, Some(ring.change(at)));
             return Some(cursor);
         }
-        let (end, version) = ring.end();
+        let end = ring.end();
         self.position = Some(end);
-        self.known = version;
+        self.known = last.at.after;
         self.unchecked = None;
         let cursor = Cursor {
             after: ring.version_before(end),
@@ -347,118 +420,4 @@ impl FeedCursor {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::collections::{
-        any_state::typed,
-        set::state::{SetChange, SetState},
-        state::changes::Changes,
-    };
-
-    fn empty_ring() -> Ring {
-        Ring::new(Box::new(Changes::<u64>::ignored()))
-    }
-
-    fn add(ring: &mut Ring, version: u64, numbers: Option<Vec<u64>>) {
-        let mut changes = Changes::ignored();
-        changes.restart(numbers.is_some());
-        for number in numbers.into_iter().flatten() {
-            changes.record(|| number);
-        }
-        ring.add(version, &mut changes);
-    }
-
-    fn numbers(ring: &Ring, mut position: u64) -> Result<Vec<(u64, u64)>, Missing> {
-        let mut found = Vec::new();
-        while let Some(version) = ring.at(position)? {
-            found.push((version, *typed(ring.change(position))));
-            position += 1;
-        }
-        Ok(found)
-    }
-
-    #[test]
-    fn gap_in_ring_is_reported_as_missing() {
-        let mut ring = empty_ring();
-        add(&mut ring, 7, None);
-        let (position, version) = ring.end();
-        assert_eq!((numbers(&ring, position), version), (Ok(vec![]), 7));
-        assert_eq!(ring.at(position - 1), Err(Missing));
-        add(&mut ring, 8, Some(vec![1, 2]));
-        add(&mut ring, 9, Some(vec![]));
-        add(&mut ring, 10, Some(vec![3]));
-        assert_eq!(numbers(&ring, position), Ok(vec![(8, 1), (8, 2), (10, 3)]));
-        // Resume after each version, including versions without changes.
-        for (version, found) in [
-            (6, None),
-            (7, Some(vec![(8, 1), (8, 2), (10, 3)])),
-            (8, Some(vec![(10, 3)])),
-            (9, Some(vec![(10, 3)])),
-            (10, Some(vec![])),
-            (11, Some(vec![])),
-        ] {
-            let position = ring.position_after(version);
-            let numbers = position.map(|position| numbers(&ring, position).unwrap());
-            assert_eq!(numbers, found, "{version}");
-        }
-        let end = ring.end().0;
-        add(&mut ring, 11, None);
-        assert_eq!(ring.at(position), Err(Missing));
-        assert_eq!(
-            ring.at(end),
-            Err(Missing),
-            "a feed that was up to date must see the gap too"
-        );
-        assert_eq!(ring.position_after(10), None);
-        assert_eq!(ring.position_after(11), Some(ring.end().0));
-    }
-
-    #[test]
-    fn last_watcher_ends_recording_unless_this_node_has_a_feed() {
-        for is_wanted_here in [false, true] {
-            let state = Arc::new(SetState::<u64>::default());
-            let feed = Feed::new(state.clone());
-            let mut changes = Changes::recording();
-            let mut write = |after| {
-                changes.record(|| SetChange::Inserted(after));
-                let at = Cursor {
-                    after,
-                    ..Cursor::START
-                };
-                feed.add(at, state.clone(), &mut changes);
-                changes.is_recording()
-            };
-            let held = || lock(&feed.0.last).ring.versions.len();
-            let [first, second] = [(); 2].map(|()| Watcher::new(&feed));
-            if is_wanted_here {
-                feed.want();
-            }
-            drop(first);
-            assert_eq!((write(1), held()), (true, 1));
-            drop(second);
-            let kept = usize::from(is_wanted_here);
-            assert_eq!((feed.is_wanted(), held()), (is_wanted_here, kept));
-            let resumes = lock(&feed.0.last).ring.position_after(0).is_some();
-            assert_eq!(resumes, is_wanted_here);
-            assert_eq!((write(2), held()), (is_wanted_here, 2 * kept));
-        }
-    }
-
-    #[test]
-    fn full_ring_drops_oldest_changes() {
-        let mut ring = empty_ring();
-        let all = 0..MAX_HELD as u64 + 10;
-        for version in all.clone() {
-            add(&mut ring, version, Some(vec![version]));
-        }
-        assert_eq!(ring.at(9), Err(Missing));
-        let found = numbers(&ring, 10).unwrap();
-        assert!(found.into_iter().eq(all.skip(10).map(|n| (n, n))));
-        assert_eq!(ring.position_after(8), None);
-        assert_eq!(ring.position_after(9), Some(10));
-        // A single log entry can overflow the ring.
-        add(&mut ring, 5000, Some(vec![0; MAX_HELD + 1]));
-        assert_eq!(ring.versions.len(), MAX_HELD);
-        assert_eq!(ring.position_after(4999), None);
-    }
-}
+mod tests;

@@ -252,6 +252,10 @@ macro_rules! collection {
                 $Reader(handle)
             }
 
+            fn handle(reader: &Self::Reader) -> &HandleOf<Self> {
+                &reader.0
+            }
+
             fn writer(reader: Self::Reader) -> Self::Writer {
                 $Writer(reader)
             }
@@ -292,12 +296,12 @@ macro_rules! collection {
             /// always starts with a `Reset`, which holds the whole collection. The stream ends when this node no
             /// longer takes part in the store.
             ///
-            /// The node records changes once a stream of them has been opened, and keeps the last 4096. A
-            /// consumer that falls further behind receives another `Reset`.
+            /// Once a stream has been opened, the node keeps at least the last 4,096 changes. A
+            /// consumer that falls behind the kept changes receives another `Reset`.
             ///
             /// To resume, pass the last cursor that you have seen, and be prepared for a `Reset`.
-            /// You get one if you had stopped amid the changes of one write, such as an `extend`,
-            /// and you may get one if the cursor comes from another node.
+            /// You get one if you had stopped amid the changes of one write, such as an `extend`.
+            /// The cursor may come from another node.
             pub fn changes_from(
                 &self,
                 cursor: Cursor,

@@ -86,6 +86,7 @@ mod tests;
 pub mod transaction;
 mod ttl_task;
 mod vec;
+pub(crate) mod watch;
 
 pub use crate::groups::turns::Hold;
 pub use builder::Builder;
@@ -115,6 +116,7 @@ pub use store::Store;
 pub use store_layout::Stored;
 pub use store_layout::{Collection, Reader, Transaction, View, Writer};
 pub use vec::{Vec, VecChange, VecReader, VecView, VecWriter};
+pub use watch::{Change, Watch, prefix};
 pub use {
     queue::state::{End, Limit},
     state::{Key, Value},

@@ -1,17 +1,16 @@
-//! Serves a collection in pages, to a client that lacks the store's types.
+//! Serves the items of one moment in pages, to a client or a watch.
 //!
 //! The client sends a query with a reserved number, so reading needs the key and the tickets of any
 //! client. The first page pins the published state, which is persistent. All pages of a reading
-//! therefore show one moment, and writers never wait. A watching reading continues with the change feed.
+//! therefore show one moment, and writers never wait.
 
 use std::{
-    iter,
+    ops::Bound,
     sync::{Arc, Mutex, Weak},
     time::Duration,
 };
 
 use bytes::Bytes;
-use futures::{FutureExt as _, SinkExt as _, StreamExt as _, channel::mpsc};
 use mosaik_base::{
     compact::VecMap,
     error_text::ErrorText,
@@ -22,17 +21,19 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     any_state::SharedState,
-    state::rows::{Row, Rows, Verb, Written},
+    state::{
+        pager::{PageError, Pager, Range},
+        rows::Row,
+        table::Span,
+    },
 };
 use crate::groups::{GroupSchema, Program, number};
 
 /// The number of the query. No method can have this name.
 pub(crate) const READ: u64 = number("mosaik::read");
 
-/// A page ends with the row that reaches this size: 256 KiB. Skipped rows count too.
-const PAGE_BYTES: usize = 256 * 1024;
-/// The most rows of a page, including skipped rows.
-const PAGE_ROWS: usize = 2048;
+/// The most rows of a page.
+pub(super) const PAGE_ROWS: u32 = 2048;
 /// The most open readings of a replica. A further reading is refused, unless it ends with its first page.
 const MAX_READINGS: usize = 64;
 /// A reading that is idle for this time ends.
@@ -44,8 +45,8 @@ pub(crate) enum Request {
     Describe,
     /// Asks for the first page.
     Open(Opening),
-    /// Asks for a further page. The first page has the number 0.
-    Next { reading: u64, page: u64 },
+    /// Asks for the page with this id.
+    Next(u64),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -56,34 +57,52 @@ pub(crate) struct Opening {
     pub(crate) index: usize,
     /// Limits the reading to one encoded key.
     pub(crate) key: Option<Bytes>,
-    pub(crate) watches: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Response {
     Described(Arc<GroupSchema>),
-    Page {
-        rows: Vec<Row>,
-        /// The id for further pages, or `None` after the last page.
-        reading: Option<u64>,
-        /// Whether the page has ended at a limit. Otherwise the reader has caught up.
-        is_full: bool,
-    },
+    Page(Items),
     /// This member does not have the reading, or has other types than the client expects.
     Lost,
     Failed(String),
 }
 
-/// Yields the steps of a change feed that have happened so far. The first step is a reset.
-pub(super) type Source = Box<dyn FnMut(&Rules) -> Option<Step> + Send>;
+impl Response {
+    /// Returns the response with a page, or `otherwise` if there is no page.
+    pub(super) fn of(page: Result<Option<Items>, PageError>, otherwise: Self) -> Self {
+        match page {
+            Ok(items) => items.map_or(otherwise, Self::Page),
+            Err(PageError::Invalid(why)) => Self::Failed(why),
+            Err(PageError::Failed(why)) => Self::Failed(why.into()),
+        }
+    }
 
-/// One step of a change feed.
-pub(super) enum Step {
-    /// The whole collection.
-    Reset(SharedState),
-    /// A change, or `None` if the change has no row.
-    Change(Option<Written>),
+    pub(super) fn crowded() -> Self {
+        Self::Failed(format!(
+            "{MAX_READINGS} readings are open, which is the limit; an abandoned reading ends after a minute"
+        ))
+    }
 }
+
+/// One page of a reading.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Items {
+    pub(crate) rows: Vec<Row>,
+    /// The id of the next page, or `None` on the last page.
+    pub(crate) next: Option<u64>,
+}
+
+/// Some items of a collection, by their encoded keys.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Selection {
+    All,
+    Key(Bytes),
+    Range(Span<Bytes>),
+}
+
+/// Builds the program of a store.
+pub(super) type ProgramOf = fn() -> Result<(Program, [u8; 32]), ErrorText>;
 
 /// The types in which a program encodes its rows.
 #[derive(Clone)]
@@ -113,64 +132,70 @@ pub(super) struct Readings(Arc<Mutex<Table>>);
 
 #[derive(Default)]
 struct Table {
+    /// Each reading, by the id of its next page.
     open: VecMap<u64, Reading>,
     /// Alive while a task ends idle readings.
     sweeper: Weak<()>,
-    /// The types of the last request, with the address of the function that has made its program.
-    types: Option<(usize, RowTypes)>,
+    types: Option<RowTypes>,
 }
 
 struct Reading {
-    source: Source,
+    state: SharedState,
     rules: Arc<Rules>,
-    key: Option<Bytes>,
-    watches: bool,
-    /// The rest of the last reset.
-    listed: Rows<'static>,
-    /// The number of the next page.
-    page: u64,
+    /// The items that have not been sent yet.
+    rest: Range,
     used: Instant,
 }
 
 impl Readings {
-    /// Traces a program's types once, because that costs more than the read of an item.
-    pub(super) fn types(
-        &self,
-        program: usize,
-        trace: impl FnOnce() -> Result<RowTypes, ErrorText>,
-    ) -> Result<RowTypes, ErrorText> {
-        if let Some((_, types)) = lock(&self.0)
-            .types
-            .as_ref()
-            .filter(|(cached_for, _)| *cached_for == program)
-        {
+    /// Traces the types of the store's program once, because that costs more than the read of an item.
+    pub(super) fn types(&self, program: ProgramOf) -> Result<RowTypes, ErrorText> {
+        if let Some(types) = &lock(&self.0).types {
             return Ok(types.clone());
         }
-        let types = trace()?;
-        lock(&self.0).types = Some((program, types.clone()));
+        let types = RowTypes::of(&program()?.0);
+        lock(&self.0).types = Some(types.clone());
         Ok(types)
     }
 
-    pub(super) fn open(&self, opening: Opening, source: Source, rules: Arc<Rules>) -> Response {
-        let reading = Reading {
-            source,
-            rules,
-            key: opening.key,
-            watches: opening.watches,
-            listed: Box::new(iter::empty()),
-            page: 0,
-            used: rt::now(),
+    /// Returns the first page of the selected items. Returns `None` if too many readings are open.
+    pub(super) fn open(
+        &self,
+        state: SharedState,
+        selection: &Selection,
+        rules: &Arc<Rules>,
+    ) -> Result<Option<Items>, PageError> {
+        let only_page = |rows| Some(Items { rows, next: None });
+        let span = match selection {
+            Selection::Key(key) => {
+                let (_, row) = state.row(key, rules).map_err(PageError::Failed)?;
+                return Ok(only_page(Vec::from_iter(row)));
+            }
+            // A collection of a single value counts no items, and has no pages.
+            Selection::All if state.item_count() == 0 => {
+                let rows: Result<_, _> = state.rows(rules).collect();
+                return rows.map(only_page).map_err(PageError::Failed);
+            }
+            Selection::All => (Bound::Unbounded, Bound::Unbounded),
+            Selection::Range(span) => span.clone(),
         };
-        self.serve(rt::random_u64(), reading)
+        self.serve(Reading {
+            state,
+            rules: rules.clone(),
+            rest: Range {
+                span,
+                after: None,
+                limit: PAGE_ROWS,
+            },
+            used: rt::now(),
+        })
     }
 
-    pub(super) fn next(&self, id: u64, page: u64) -> Response {
+    /// Returns a further page, or `None` if this member does not have it. Each page is served once, so a
+    /// repeated request cannot skip the page whose response was lost.
+    pub(super) fn next(&self, id: u64) -> Result<Option<Items>, PageError> {
         let reading = lock(&self.0).open.remove(&id);
-        // A repeated request must not skip the page whose response was lost.
-        match reading.filter(|reading| reading.page == page) {
-            Some(reading) => self.serve(id, reading),
-            None => Response::Lost,
-        }
+        reading.map_or(Ok(None), |reading| self.serve(reading))
     }
 
     pub(super) fn expire(&self) {
@@ -178,38 +203,35 @@ impl Readings {
     }
 
     /// Encodes a page without holding the lock, which the publication of each write takes.
-    fn serve(&self, id: u64, mut reading: Reading) -> Response {
-        let is_new = reading.page == 0;
-        let (rows, is_full) = match reading.page() {
-            Ok(page) => page,
-            Err(why) => return Response::Failed(why.into()),
-        };
-        let is_listed = rows.last().is_some_and(|row| row.verb == Verb::Listed);
-        // A plain read ends with its listing, whereas a watch goes on to the changes.
-        let stays_open = reading.watches || !is_listed;
-        let id = stays_open.then_some(id);
-        if let Some(id) = id {
-            let mut table = lock(&self.0);
-            table.expire();
-            if is_new && table.open.len() >= MAX_READINGS {
-                return Response::Failed(format!(
-                    "{MAX_READINGS} readings are open, which is the limit; an abandoned reading ends after a minute"
-                ));
-            }
-            table.open.insert(id, reading);
-            if table.sweeper.strong_count() == 0
-                && let Some(tasks) = Tasks::current()
-            {
-                let alive = Arc::new(());
-                table.sweeper = Arc::downgrade(&alive);
-                tasks.spawn(sweep(Arc::downgrade(&self.0), alive));
-            }
+    fn serve(&self, mut reading: Reading) -> Result<Option<Items>, PageError> {
+        let mut pager = Pager::new(&reading.rest, &reading.rules);
+        reading.state.page(&mut pager)?;
+        let (rows, after) = pager.finish();
+        if after.is_none() {
+            return Ok(Some(Items { rows, next: None }));
         }
-        Response::Page {
+        let is_new = reading.rest.after.is_none();
+        reading.rest.after = after;
+        reading.used = rt::now();
+
+        let mut table = lock(&self.0);
+        table.expire();
+        if is_new && table.open.len() >= MAX_READINGS {
+            return Ok(None);
+        }
+        let id = rt::random_u64();
+        table.open.insert(id, reading);
+        if table.sweeper.strong_count() == 0
+            && let Some(tasks) = Tasks::current()
+        {
+            let alive = Arc::new(());
+            table.sweeper = Arc::downgrade(&alive);
+            tasks.spawn(sweep(Arc::downgrade(&self.0), alive));
+        }
+        Ok(Some(Items {
             rows,
-            reading: id,
-            is_full,
-        }
+            next: Some(id),
+        }))
     }
 }
 
@@ -242,140 +264,39 @@ impl Table {
     }
 }
 
-impl Reading {
-    /// Returns the rows of the next page, and whether the page has ended at a limit.
-    fn page(&mut self) -> Result<(Vec<Row>, bool), ErrorText> {
-        let mut rows = Vec::new();
-        let mut steps = 0;
-        let mut bytes = 0;
-        let is_full = loop {
-            if steps == PAGE_ROWS || bytes >= PAGE_BYTES {
-                break true;
-            }
-            let listed = self.listed.next();
-            let is_listed = listed.is_some();
-            let row = match listed {
-                Some(row) => Some(row?),
-                None => match (self.source)(&self.rules) {
-                    Some(step) => self.row_of(step)?,
-                    None => break false,
-                },
-            };
-            steps += 1;
-            bytes += row.as_ref().map_or(0, Row::size);
-            rows.extend(row.filter(|row| is_listed || self.wants(row)));
-        };
-        self.page += 1;
-        self.used = rt::now();
-        Ok((rows, is_full))
-    }
-
-    fn row_of(&mut self, step: Step) -> Result<Option<Row>, ErrorText> {
-        match step {
-            Step::Reset(state) => {
-                let listed = iter::once(Ok(Row::bare(Verb::Listed)));
-                self.listed = Box::new(self.rows_of(state)?.chain(listed));
-                Ok(Some(Row::bare(Verb::Reset)))
-            }
-            Step::Change(row) => row.transpose(),
-        }
-    }
-
-    fn wants(&self, row: &Row) -> bool {
-        matches!(row.verb, Verb::Reset | Verb::Cleared)
-            || self.key.as_ref().is_none_or(|key| *key == row.key)
-    }
-
-    fn rows_of(&mut self, state: SharedState) -> Result<Rows<'static>, ErrorText> {
-        let Some(key) = &mut self.key else {
-            return Ok(owned_rows(state, self.rules.clone()));
-        };
-        let row;
-        (*key, row) = state.row(key, &self.rules)?;
-        Ok(Box::new(row.into_iter().map(Ok)))
-    }
-}
-
-/// Lists a state that the iterator owns. Only a future can hold a value beside a borrow of it, so a
-/// future produces one row for each poll.
-fn owned_rows(state: SharedState, rules: Arc<Rules>) -> Rows<'static> {
-    let (mut sender, mut receiver) = mpsc::channel(0);
-    let producer = async move {
-        for row in state.rows(&rules) {
-            if sender.send(row).await.is_err() {
-                break;
-            }
-        }
-    };
-    let mut producer = producer.boxed().fuse();
-    Box::new(iter::from_fn(move || {
-        (&mut producer).now_or_never();
-        receiver.next().now_or_never().flatten()
-    }))
-}
-
 #[cfg(test)]
 mod tests {
-    use std::assert_matches;
-
     use super::*;
-
-    /// Opens a watch of one key. The source yields `count` changes of another key.
-    fn watch(readings: &Readings, count: usize, size: usize) -> Response {
-        let row = Row {
-            value: vec![0; size].into(),
-            ..Row::bare(Verb::Set)
-        };
-        let mut rows = iter::repeat_n(row, count);
-        let source: Source = Box::new(move |_| Some(Step::Change(Some(Ok(rows.next()?)))));
-        let key = Some(Bytes::from_static(b"key"));
-        let opening = Opening {
-            schema: [0; 16],
-            index: 0,
-            key,
-            watches: true,
-        };
-        readings.open(opening, source, Arc::default())
-    }
-
-    /// The id of a page without rows, and whether the page is full.
-    fn empty_page(response: Response) -> (u64, bool) {
-        match response {
-            Response::Page {
-                rows,
-                reading: Some(id),
-                is_full,
-            } if rows.is_empty() => (id, is_full),
-            other => panic!("{other:?}"),
-        }
-    }
-
-    #[test]
-    fn skipped_changes_fill_a_page() {
-        rt::simulated(1, async |_| {
-            let readings = Readings::default();
-            for (count, size) in [(PAGE_ROWS + 1, 0), (3, PAGE_BYTES / 2)] {
-                let (id, is_full) = empty_page(watch(&readings, count, size));
-                assert!(is_full);
-                assert_eq!(empty_page(readings.next(id, 1)), (id, false));
-            }
-        });
-    }
+    use crate::collections::{
+        set::state::{SetState, SetWrite},
+        state::{State, changes::Changes, stamp::Stamps},
+    };
 
     #[test]
     fn full_table_refuses_until_readings_expire() {
+        let mut set = SetState::<u32>::default();
+        let three_pages = SetWrite::Extend((0..=2 * PAGE_ROWS).collect());
+        set.write(
+            three_pages,
+            &mut Changes::ignored().edit(&mut Stamps::default()),
+        );
+        let state: SharedState = Arc::new(set);
         rt::simulated(1, async |_| {
             let readings = Readings::default();
             let tasks = Tasks::new(tracing::Span::none());
+            let open = || {
+                let opened = readings.open(state.clone(), &Selection::All, &Arc::default());
+                opened.unwrap()
+            };
             // The second round needs a new sweeping task.
             for _ in 0..2 {
-                let open =
-                    async { [(); MAX_READINGS].map(|()| empty_page(watch(&readings, 0, 0)).0) };
-                let ids = tasks.scope(open).await;
-                assert_matches!(watch(&readings, 0, 0), Response::Failed(_));
+                let fill = async { [(); MAX_READINGS].map(|()| open().unwrap().next.unwrap()) };
+                let ids = tasks.scope(fill).await;
+                assert!(open().is_none());
                 rt::sleep(MAX_IDLE / 2).await;
                 for id in ids {
-                    assert_eq!(empty_page(readings.next(id, 1)), (id, false));
+                    assert!(readings.next(id).unwrap().unwrap().next.is_some());
+                    assert!(readings.next(id).unwrap().is_none());
                 }
                 rt::sleep(MAX_IDLE + Duration::from_secs(1)).await;
                 assert!(lock(&readings.0).open.is_empty());

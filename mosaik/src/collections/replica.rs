@@ -17,13 +17,14 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use super::{
     paging::{self, PAGE, PageError},
     published::Published,
-    reading::{READ, Request, Response, RowTypes},
+    reading::{ProgramOf, READ, Request, Response, Selection},
     slots::{Contents, Slots, Transaction},
     state::{
         State,
         stamp::{Origin, Stamps},
     },
     store_state::{DecodedPart, States},
+    watch::message::WATCH,
 };
 use crate::groups::{
     Application, AskError, ConversionCursor, Ctx, Cursor, Here, Interface, Program, Rebase, Reply,
@@ -73,6 +74,10 @@ pub(crate) struct Replica<L: Layout> {
 impl<L: Layout> Replica<L> {
     pub(super) fn published(&self) -> &Arc<Published> {
         &self.slots.published
+    }
+
+    pub(super) fn program() -> Result<(Program, [u8; 32]), ErrorText> {
+        Program::of::<Self>().map_err(ErrorText::of)
     }
 }
 
@@ -134,7 +139,6 @@ fn written_by(number: u64, writes: &[&str]) -> Result<usize, Unknown> {
 
 /// Calls its argument with the replica, unless the replica is being restored.
 type Look<'a> = &'a dyn Fn(&mut dyn FnMut(&Slots)) -> Result<(), AskError>;
-type ProgramOf = fn() -> Result<(Program, [u8; 32]), ErrorText>;
 
 fn ask(
     look: Look<'_>,
@@ -149,6 +153,8 @@ fn ask(
         (PAGE, request) => {
             Ok(reply.put(&page(look, program, &Unknown::all_arguments(request)?)?)?)
         }
+        // The member is so new that it does not hold queries yet. The client tries again.
+        (WATCH, _) => Err(AskError::Restoring),
         (number, _) => Err(Unknown::method(number).into()),
     }
 }
@@ -159,11 +165,16 @@ fn read(look: Look<'_>, program: ProgramOf, request: Request) -> Result<Response
     look(&mut |slots| published = Some(slots.published.clone()))?;
     let published = published.ok_or(AskError::Restoring)?;
     let opening = match request {
-        Request::Next { reading, page } => return Ok(published.readings.next(reading, page)),
+        Request::Next(reading) => {
+            return Ok(Response::of(
+                published.readings.next(reading),
+                Response::Lost,
+            ));
+        }
         Request::Open(opening) => Some(opening),
         Request::Describe => None,
     };
-    let types = match row_types(&published, program) {
+    let types = match published.readings.types(program) {
         Ok(types) => types,
         Err(error) => return Ok(Response::Failed(error.into())),
     };
@@ -173,15 +184,14 @@ fn read(look: Look<'_>, program: ProgramOf, request: Request) -> Result<Response
     if opening.schema != types.id {
         return Ok(Response::Lost);
     }
-    let mut source = None;
-    look(&mut |slots| {
-        let feed = slots.published.feeds.get(opening.index);
-        source = feed.map(|feed| feed.source(opening.watches));
-    })?;
-    Ok(match source {
-        Some(source) => published.readings.open(opening, source, types.rules),
-        None => Response::Lost,
-    })
+    let Some(feed) = published.feeds.get(opening.index) else {
+        return Ok(Response::Lost);
+    };
+    let selection = opening.key.map_or(Selection::All, Selection::Key);
+    let opened = published
+        .readings
+        .open(feed.state(), &selection, &types.rules);
+    Ok(Response::of(opened, Response::crowded()))
 }
 
 /// Answers a request for a page, or for an item with its version.
@@ -199,18 +209,13 @@ fn page(
         seen = Some((published, state, origin));
     })?;
     let (published, state, origin) = seen.ok_or(AskError::Restoring)?;
-    Ok(match (row_types(&published, program), state) {
+    Ok(match (published.readings.types(program), state) {
         (Err(why), _) => paging::Response::Error(PageError::Failed(why)),
         (Ok(types), Some(state)) if types.id == request.schema => {
             request.wanted.answer(&*state, origin, &types.rules)
         }
         (Ok(_), _) => paging::Response::OtherTypes,
     })
-}
-
-fn row_types(published: &Published, program: ProgramOf) -> Result<RowTypes, ErrorText> {
-    let trace = || program().map(|(program, _)| RowTypes::of(&program));
-    published.readings.types(program as usize, trace)
 }
 
 /// The type that represents the transaction command in the schema. The command holds the origin of
@@ -345,8 +350,7 @@ impl<L: Layout> Application for Replica<L> {
 
     fn ask(here: &Here<'_, Self>, query: &[u8], reply: &mut Reply) -> Result<(), AskError> {
         let look: Look<'_> = &|look| here.look(|replica| look(&replica.slots));
-        let program = || Program::of::<Self>().map_err(ErrorText::of);
-        ask(look, program, query, reply)
+        ask(look, Self::program, query, reply)
     }
 
     fn image(&self) -> Self::Image {
@@ -387,7 +391,8 @@ impl<L: Layout> Application for Replica<L> {
     }
 
     fn has_news(&self) -> bool {
-        self.slots.is_dirty
+        // Even an entry without a command moves the cursors of watches.
+        true
     }
 
     fn publish(&mut self, applied: Cursor) {

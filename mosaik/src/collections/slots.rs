@@ -32,6 +32,8 @@ pub struct Slots {
     pub(super) is_dirty: bool,
     /// Whether the running command is from before format level 6, when a counter stopped silently at its bounds.
     pub(super) saturates: bool,
+    /// The log index of the running command.
+    version: u64,
 }
 
 /// One collection of a replica.
@@ -71,6 +73,7 @@ impl Slots {
         Opaque::new(Self {
             slots: states.into_iter().map(Slot::new).collect(),
             saturates: false,
+            version: 0,
             stamps,
             published: Arc::new(Published::new(empty)),
             is_dirty: true,
@@ -114,6 +117,7 @@ impl Slots {
         };
         self.stamps.begin(now);
         self.saturates = !ctx.may_refuse();
+        self.version = ctx.index();
         let mut expired = 0;
         for index in 0..self.slots.len() {
             if self.slots[index].state.get().expiry().is_due(now) {
@@ -132,11 +136,10 @@ impl Slots {
     ) -> (&mut dyn AnyState, &mut dyn AnyChanges, &mut Stamps) {
         self.is_dirty = true;
         let slot = &mut self.slots[index];
-        let is_first = mem::take(&mut slot.is_published);
-        if is_first && self.published.feeds[index].is_wanted() && slot.changes.recorded().is_none()
-        {
-            slot.changes.restart(true);
+        if mem::take(&mut slot.is_published) {
+            slot.changes.restart(self.published.feeds[index].capacity());
         }
+        slot.changes.set_version(self.version);
         (slot.state.write(), &mut *slot.changes, &mut self.stamps)
     }
 
@@ -157,7 +160,11 @@ impl Slots {
 
     /// Publishes the states at the cursor, then passes their changes to the feeds.
     pub(super) fn publish(&mut self, at: Cursor) {
-        self.is_dirty = false;
+        if !mem::take(&mut self.is_dirty) {
+            // A feed must know that these entries have changed nothing, or a cursor behind them could not resume here.
+            self.published.feeds.iter().for_each(|feed| feed.pass(at));
+            return;
+        }
         let before = self.published.load_full();
         let states = self.slots.iter_mut().zip(&before.states);
         self.published.store(StoreSnapshot {
@@ -168,8 +175,9 @@ impl Slots {
         // Feeds are updated second, so a consumer that receives a change also finds it in the
         // state.
         for (slot, feed) in self.slots.iter_mut().zip(&self.published.feeds) {
-            if let Some(state) = slot.for_feed.take() {
-                feed.add(at, state, &mut *slot.changes);
+            match slot.for_feed.take() {
+                Some(state) => feed.add(at, state, &mut *slot.changes),
+                None => feed.pass(at),
             }
         }
         let expiries = self.slots.iter().map(|slot| slot.state.get().expiry());

@@ -192,7 +192,7 @@ impl Store {
         }
         let mut updates = self.published().updates();
         let mut loaded = self.when().loaded();
-        let mut closed = pin!(self.when().closed());
+        let mut closed = pin!(self.closing_error());
         loop {
             updates.mark_unchanged();
             let is_loaded = self.is_loaded();
@@ -203,13 +203,19 @@ impl Store {
                 biased;
                 () = &mut loaded, if !is_loaded => {}
                 Ok(()) = updates.changed() => {}
-                _ = &mut closed => {
-                    // Any call on a closed store fails with the reason for closing.
-                    let refreshed = self.refresh().await;
-                    return Err(refreshed.err().unwrap_or(GroupError::Closed { may_be_applied: false }));
-                }
+                error = &mut closed => return Err(error),
             }
         }
+    }
+
+    /// Waits until this node no longer takes part in the store, and returns the reason.
+    pub(super) async fn closing_error(&self) -> GroupError {
+        self.when().closed().await;
+        // Any call on a closed store fails with the reason for closing.
+        let refreshed = self.refresh().await;
+        refreshed.err().unwrap_or(GroupError::Closed {
+            may_be_applied: false,
+        })
     }
 
     /// Borrows the published snapshot, without waiting. Panics unless the store is loaded.

@@ -56,6 +56,9 @@ pub trait Stored: Collection<Change: Send + 'static> + 'static {
     /// Wraps `handle` in the collection's read-only handle.
     fn reader(handle: HandleOf<Self>) -> Self::Reader;
 
+    /// Returns the handle that a read-only handle wraps.
+    fn handle(reader: &Self::Reader) -> &HandleOf<Self>;
+
     /// Turns a read-only handle into a read-write handle.
     fn writer(reader: Self::Reader) -> Self::Writer;
 

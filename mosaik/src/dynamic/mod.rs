@@ -51,6 +51,7 @@ mod types;
 mod value;
 mod version;
 mod volatile;
+mod watch;
 mod writing;
 
 pub use client::Client;
@@ -66,6 +67,7 @@ pub use types::{JsonSchemas, Type};
 pub use value::{Answer, Input};
 pub use version::Version;
 pub use volatile::{Publisher, Subscriber, VolatileTopic};
+pub use watch::{Watch, WatchOptions, Watched};
 
 pub use crate::collections::outline::Kind as CollectionKind;
 pub use mosaik_base::schema::JsonText;

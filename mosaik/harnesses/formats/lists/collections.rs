@@ -17,6 +17,7 @@ use super::{
     set::state::SetState,
     state::State,
     vec::state::VecState,
+    watch,
 };
 
 type Cell = CellState<u32>;
@@ -47,6 +48,8 @@ pin_types! {
     "collections/response to a reader": Response,
     "collections/request for a page": paging::Request,
     "collections/response with a page": paging::Response,
+    "collections/request of a watcher": watch::message::Request,
+    "collections/response to a watcher": watch::message::Response,
     "collections/cell": Cell,
     "collections/cell write": Write<Cell>,
     "collections/cell result": Answer<Cell>,

@@ -21,7 +21,7 @@ use mosaik_base::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 
-use changes::Edit;
+use changes::{Edit, Recorded};
 use pager::{PageError, Pager};
 use rows::{Found, Row, Rows, Written};
 use stamp::{Stamp, Stamps};
@@ -69,7 +69,7 @@ pub trait State: Clone + Default + Send + Sync + Serialize + DeserializeOwned + 
     /// A transaction's read set, empty by default.
     type Read: Serialize + DeserializeOwned + Clone + Default + Eq + Send + 'static;
     /// An applied change, for the change feeds.
-    type Change: Clone + Send + Sync + 'static;
+    type Change: Recorded;
 
     /// The default state encodes as this number of zero bytes, whatever its types are.
     const UNUSED_LEN: usize;
