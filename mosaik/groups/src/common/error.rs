@@ -136,6 +136,15 @@ pub enum GroupError {
     /// The keyed group has no such key, so nothing was applied. The text is the name of the key's group.
     #[error("`{0}` does not exist: the key has not been created, or has been deleted")]
     UnknownKey(String),
+    /// The lease of a write has expired or was revoked, so nothing was written. Take a new lease, and write its keys again.
+    #[error("the lease has ended, or belongs to another store; nothing was written")]
+    LeaseEnded,
+    /// The lease of a write has no room for another key, so nothing was written. Spread the keys over several leases.
+    #[error("the lease covers {limit} keys already, which is the limit; nothing was written")]
+    LeaseFull {
+        /// The most keys of one lease.
+        limit: usize,
+    },
 }
 
 impl GroupError {
@@ -177,6 +186,8 @@ impl GroupError {
             | Self::QueryPanicked(_)
             | Self::TooLarge { .. }
             | Self::ArgumentEncoding(_)
+            | Self::LeaseEnded
+            | Self::LeaseFull { .. }
             | Self::UnknownKey(_) => Outcome::DidNotRun,
             Self::Timeout(_)
             | Self::SessionExpired

@@ -1,7 +1,7 @@
 //! The data that the library keeps beside any group's state, from format level 6 on.
 //!
 //! A type such as `Seen` lies inside the user's state, so its encoding cannot grow. The annex holds what such a type
-//! needs besides. It is stored before the state, where no conversion of the user's types meets it:
+//! needs besides, and the leases of a store. It is stored before the state, where no conversion of the user's types meets it:
 //!
 //! ```text
 //! magic: 16 bytes | level: u8 | the annex's fields at that level | state
@@ -11,6 +11,7 @@
 
 use std::{collections::VecDeque, io, num::NonZeroU64};
 
+use bytes::Bytes;
 use mosaik_base::{
     compact::VecMap,
     error_text::{ErrorText, error_text},
@@ -35,6 +36,9 @@ pub struct Annex {
     /// For each table of idempotency keys, by its name in the group's schema, the requests in the order of their keys'
     /// ages. The last request belongs to the newest key, and a key from before level 6 has none.
     requests: VecMap<String, VecDeque<Request>>,
+    /// The [encoded leases](super::Application::encode_leases) of a store. A running store holds them in its state, so
+    /// each copy of that state fills this field anew.
+    pub(super) leases: Bytes,
 }
 
 /// Identifies the call that has used an idempotency key.
@@ -55,7 +59,7 @@ impl Request {
 
 impl Annex {
     pub(super) fn is_empty(&self) -> bool {
-        self.requests.is_empty()
+        self.requests.is_empty() && self.leases.is_empty()
     }
 
     /// The request whose key has `newer` keys after it.
@@ -102,7 +106,8 @@ impl Annex {
                 requests.insert(successor.names[0].clone(), of_table);
             }
         }
-        Self { requests }
+        // The leases name keys, whose encoding no switch changes.
+        Self { requests, ..self }
     }
 
     /// Writes the annex, and then the state that `write_state` encodes.
@@ -219,8 +224,13 @@ mod tests {
 
     #[test]
     fn any_state_comes_back_with_its_annex() {
-        let lookalike = [&MAGIC[..], b"\x06\0state"].concat();
-        for annex in [Annex::default(), annex_of(&[("a", 1), ("a", 2), ("b", 3)])] {
+        let lookalike = [&MAGIC[..], b"\x06\0\0state"].concat();
+        let of_store = Annex {
+            leases: Bytes::from_static(b"leases"),
+            ..Annex::default()
+        };
+        let of_group = annex_of(&[("a", 1), ("a", 2), ("b", 3)]);
+        for annex in [Annex::default(), of_group, of_store] {
             for state in [&b""[..], b"short", &[7; 40], &MAGIC, &lookalike] {
                 assert_eq!(
                     Annex::split(&stored(&annex, state)),
@@ -233,7 +243,7 @@ mod tests {
     #[test]
     fn annex_keeps_its_format() {
         assert_eq!(stored(&Annex::default(), &[7; 40]), [7; 40]);
-        let expected = b"\xfe\xc1\x9d\x5a\xe7\x08\xb3\x6c\xf4\x92\x2e\xd1\x87\x4b\xa9\xf0\x06\x01\x01a\x02\0\x01\x01\0\x01\x02state";
+        let expected = b"\xfe\xc1\x9d\x5a\xe7\x08\xb3\x6c\xf4\x92\x2e\xd1\x87\x4b\xa9\xf0\x06\x01\x01a\x02\0\x01\x01\0\x01\x02\0state";
         assert_eq!(stored(&annex_of(&[("a", 1), ("a", 2)]), b"state"), expected);
         let later = [&MAGIC[..], b"\x07\0state"].concat();
         assert!(Annex::split(&later).unwrap_err().contains("format level 7"));

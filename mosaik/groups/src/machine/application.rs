@@ -154,6 +154,19 @@ pub trait Application: Default + Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Encodes the leases of a store for the annex, because the encoding of its image has no room for them. Returns no
+    /// bytes if no lease is open.
+    #[doc(hidden)]
+    fn encode_leases(_store: &Self, _rules: &Rules) -> Result<Vec<u8>, ErrorText> {
+        Ok(Vec::new())
+    }
+
+    /// Adds the leases to a store that has just been decoded.
+    #[doc(hidden)]
+    fn load_leases(_store: &mut Self, _leases: &[u8]) -> Result<(), ErrorText> {
+        Err("only a store has leases".into())
+    }
+
     /// Called when this state replaces another on the same replica, to take over data that is not
     /// replicated.
     #[doc(hidden)]

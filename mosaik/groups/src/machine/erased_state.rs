@@ -11,8 +11,9 @@ use std::{
     },
 };
 
+use bytes::Bytes;
 use mosaik_base::{
-    error_text::ErrorText,
+    error_text::{ErrorText, error_text},
     rt,
     schema::Transcoder,
     wire::{Rules, Window},
@@ -226,7 +227,21 @@ impl ErasedState {
         // A clone of an `Arc<Mutex<_>>` would let the copy change this state.
         let bytes = self.captured(Ok(image)).into_bytes();
         let bytes = bytes.map_err(ErrorText::of)?;
-        state_of(self.of, &bytes).map_err(ErrorText::of)
+        let state = state_of(self.of, &bytes).and_then(|state| with_leases(state, &self.leases()));
+        state.map_err(ErrorText::of)
+    }
+
+    /// The encoded leases, if the state is a store.
+    pub(super) fn leases(&self) -> Bytes {
+        let slot = self.local.shared.read();
+        match guarded(|| slot.state.encode_leases(&self.rules)).flatten() {
+            Ok(leases) => leases.into(),
+            Err(why) => {
+                // Only a key can fail. That key also fails the encoding of the state, so nothing is stored without its leases.
+                tracing::error!(%why, "a leased key cannot be encoded");
+                Bytes::new()
+            }
+        }
     }
 
     pub(super) fn rules(&self) -> &Arc<Rules> {
@@ -360,16 +375,15 @@ impl ErasedState {
         Box::new(digest)
     }
 
-    /// Decodes a state for a group at this level. Nothing changes until the caller runs the result.
+    /// Decodes a state for a group at this level. Nothing changes until the caller runs its [replacement](Self::replacement).
     pub(super) fn decode(
         &self,
         window: &mut Window<'_>,
         level: Level,
-    ) -> Result<Replace, RestoreError> {
+    ) -> Result<Box<dyn DynState>, RestoreError> {
         let is_large = window.remaining() as u64 >= rt::LARGE_ENCODING;
         self.is_large.store(is_large, Relaxed);
-        let state = state_in(self.of, window, level)?;
-        Ok(self.replacement(state))
+        state_in(self.of, window, level)
     }
 
     /// Returns the step that puts `state` in the place of this state. Both must have the same type.
@@ -378,9 +392,9 @@ impl ErasedState {
         Box::new(move || replace(&shared, state))
     }
 
-    /// Decodes a state only to check it.
-    pub(super) fn check_state(&self, bytes: &[u8]) -> Result<(), RestoreError> {
-        let state = state_of(self.of, bytes)?;
+    /// Decodes a state and its leases only to check them.
+    pub(super) fn check_state(&self, bytes: &[u8], leases: &[u8]) -> Result<(), RestoreError> {
+        let state = with_leases(state_of(self.of, bytes)?, leases)?;
         guarded(|| drop(state)).map_err(|message| RestoreError::Panicked {
             message: message.into(),
         })
@@ -488,6 +502,19 @@ fn state_in(
     restored.map_err(|message| RestoreError::Panicked {
         message: message.into(),
     })?
+}
+
+/// Completes a decoded state with the leases from its annex.
+pub(super) fn with_leases(
+    mut state: Box<dyn DynState>,
+    leases: &[u8],
+) -> Result<Box<dyn DynState>, RestoreError> {
+    if !leases.is_empty() {
+        let loaded = guarded(|| state.load_leases(leases)).flatten();
+        loaded
+            .map_err(|why| RestoreError::Schema(error_text!("the leases cannot be read: {why}")))?;
+    }
+    Ok(state)
 }
 
 /// Runs a command or a timer between the hooks of the state's layer.

@@ -15,7 +15,7 @@ use super::{
     AnyLocal, Program, StateType,
     annex::Annex,
     captured::Captured,
-    erased_state::{ErasedState, Replace},
+    erased_state::{ErasedState, Replace, with_leases},
     error::RestoreError,
     previous::PreviousState,
     state_type::DynImage,
@@ -125,7 +125,8 @@ impl LiveState {
         copy: impl FnOnce(&ErasedState) -> S,
     ) -> StoredState<S> {
         let running = self.running(selection);
-        StoredState::capture(selection, self.timers.as_deref(), &self.annex, || {
+        let timers = self.timers.as_deref();
+        StoredState::capture(selection, timers, &self.annex, running.leases(), || {
             copy(running)
         })
     }
@@ -148,8 +149,11 @@ impl LiveState {
         window: &mut Window<'_>,
     ) -> Result<StoredState<Replace>, RestoreError> {
         let level = selection.state.level;
-        let read = |window: &mut Window<'_>| self.running(selection).decode(window, level);
-        StoredState::decode(selection, window, read, RestoreError::Schema)
+        let running = self.running(selection);
+        let read = |window: &mut Window<'_>| running.decode(window, level);
+        let stored = StoredState::decode(selection, window, read, RestoreError::Schema)?;
+        let leases = stored.leases();
+        stored.try_map(|state| with_leases(state, &leases).map(|state| running.replacement(state)))
     }
 
     /// The caller must hold [`in_step`](Self::in_step), or an export could pair the new state with the old timers.

@@ -24,7 +24,9 @@ use super::{
     captured::Captured,
     ctx::Requests,
     emitter::Emitter,
-    erased_state::{BatchNotes, BatchOutput, ErasedState, IndependentCalls, Numbers, Replace},
+    erased_state::{
+        BatchNotes, BatchOutput, ErasedState, IndependentCalls, Numbers, Replace, with_leases,
+    },
     error::{CheckError, CommandError, FireError, QueryError, RestoreError, SwitchError},
     interface::{SizeLimit, declared_name},
     layer::{AnyState, Layer},
@@ -548,7 +550,9 @@ impl Machine {
         let selection = self.schemas.get();
         let stored = StoredState::split(&selection, bytes)?;
         let own = read_state(&selection, stored.state).map_err(RestoreError::Schema)?;
-        self.state.running(&selection).check_state(&own)
+        self.state
+            .running(&selection)
+            .check_state(&own, &stored.leases())
     }
 
     /// Converts an exported state from an older schema to the current types, as a switch does.
@@ -701,13 +705,13 @@ impl Machine {
     /// Checks that a switch would succeed, and changes nothing.
     pub(crate) fn check_switch(&self, switch: &Switch) -> Result<(), SwitchError> {
         self.outage().between_undos(CHECK_RETRIES, || {
-            self.timers_after(switch)?;
+            let leases = self.timers_after(switch)?.leases();
             let (_, Some(state)) = self.prepare(switch, false, &mut Losses::new())? else {
                 return Ok(());
             };
             self.state
                 .current
-                .check_state(&state)
+                .check_state(&state, &leases)
                 .map_err(|error| SwitchError::Failed(ErrorText::of(error)))
         })
     }
@@ -719,14 +723,13 @@ impl Machine {
         let mut reset = Losses::new();
         let (next, state) = self.prepare(switch, is_in_place, &mut reset)?;
         let timers = self.timers_after(switch)?;
+        let running = self.state.running(&next);
         let replace: Replace = match state {
             Some(state) => read_state(&next, &state)
                 .map_err(RestoreError::Schema)
-                .and_then(|own| {
-                    self.state
-                        .running(&next)
-                        .decode(&mut Window::of(&own), next.state.level)
-                })
+                .and_then(|own| running.decode(&mut Window::of(&own), next.state.level))
+                .and_then(|state| with_leases(state, &timers.leases()))
+                .map(|state| running.replacement(state))
                 .map_err(|error| SwitchError::Failed(ErrorText::of(error)))?,
             // The state stays as it is, and only its timers change.
             None => Box::new(|| {}),
@@ -738,7 +741,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Returns the timers that are pending after a switch, still without a state.
+    /// Returns the timers and the annex after a switch, still without a state.
     fn timers_after(&self, switch: &Switch) -> Result<StoredState<()>, SwitchError> {
         let now = self.schemas.get();
         let before = self.state.capture(&now, |_| ());

@@ -9,6 +9,7 @@ use std::{
 };
 
 use mosaik_base::{
+    error_text::ErrorText,
     schema::has_shared_cells,
     wire::{self, DecodeError, DigestKind, Remarks, Rules, Unwritable, Window},
 };
@@ -132,6 +133,10 @@ pub(super) trait DynState: Any + Send + Sync {
 
     fn filled_slots(&self) -> Vec<usize>;
 
+    fn encode_leases(&self, rules: &Rules) -> Result<Vec<u8>, ErrorText>;
+
+    fn load_leases(&mut self, leases: &[u8]) -> Result<(), ErrorText>;
+
     /// Lets `next` succeed this state, and then swaps the two states.
     fn hand_over(&mut self, next: &mut dyn Any);
 
@@ -174,6 +179,14 @@ impl<M: Application> DynState for M {
 
     fn filled_slots(&self) -> Vec<usize> {
         <M as Application>::filled_slots(self)
+    }
+
+    fn encode_leases(&self, rules: &Rules) -> Result<Vec<u8>, ErrorText> {
+        <M as Application>::encode_leases(self, rules)
+    }
+
+    fn load_leases(&mut self, leases: &[u8]) -> Result<(), ErrorText> {
+        <M as Application>::load_leases(self, leases)
     }
 
     fn hand_over(&mut self, next: &mut dyn Any) {

@@ -18,6 +18,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use mosaik_base::{
     error_text::ErrorText,
     rt::{self, lock},
@@ -64,12 +65,14 @@ impl<S> StoredState<S> {
         selection: &Selection,
         timers: Option<&SharedTimers>,
         annex: &Mutex<Annex>,
+        leases: Bytes,
         copy: impl FnOnce() -> S,
     ) -> Self {
         let timers = timers
             .filter(|_| has_timers(selection))
             .map(|timers| lock(&timers.pending).clone());
-        let annex = lock(annex).clone();
+        let mut annex = lock(annex).clone();
+        annex.leases = leases;
         Self {
             state: copy(),
             trailer: Trailer { timers },
@@ -165,6 +168,11 @@ impl<S> StoredState<S> {
         Ok(self)
     }
 
+    /// The encoded leases, which a decoded store still lacks.
+    pub(super) fn leases(&self) -> Bytes {
+        self.annex.leases.clone()
+    }
+
     /// The pending timers, for an operator who lists them.
     pub(super) fn into_timers(self) -> Timers {
         self.trailer.timers.unwrap_or_default()
@@ -231,7 +239,10 @@ impl StoredState<Replace> {
     /// Replaces a replica's state, its timers and its annex.
     pub(super) fn install(self, timers: Option<&SharedTimers>, annex: &Mutex<Annex>) {
         (self.state)();
-        *lock(annex) = self.annex;
+        let mut installed = self.annex;
+        // The state has its leases already.
+        installed.leases = Bytes::new();
+        *lock(annex) = installed;
         if let Some(timers) = timers {
             *lock(&timers.pending) = self.trailer.timers.unwrap_or_default();
         }

@@ -43,7 +43,7 @@ pub(crate) use selector::{DigestType, TimerMethods};
 pub use selector::{Relation, Selection, Selector};
 pub(crate) use settings::EarlySends;
 pub use settings::{Setting, SettingId, Settings};
-pub use store::TRANSACTION;
+pub use store::{LEASE, LEASED, TRANSACTION};
 pub use switch::SchemaState;
 pub(crate) use switch::{SchemaTag, Switch};
 pub(crate) use translation::{Translation, Untranslatable};

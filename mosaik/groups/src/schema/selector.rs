@@ -19,6 +19,7 @@ use super::{
     program::{Members, ProgramSchema},
     revision::Revisions,
     settings::{EarlySends, Settings},
+    store::{LEASE, LEASED},
     switch::{SchemaState, Switch},
     translation::Translation,
 };
@@ -541,14 +542,24 @@ impl Selection {
     /// Whether a command came with the newer types. Such a command must wait for the switch, which
     /// resets all new fields.
     pub(crate) fn is_early(&self, command: u64) -> bool {
-        self.is_pending() && !self.written.signatures.contains_key(&command)
+        self.is_pending()
+            && !self.written.signatures.contains_key(&command)
+            && !self.is_for_leases(command)
+    }
+
+    /// A store of an earlier version gains these commands from the library, so its locks must not wait for a switch.
+    fn is_for_leases(&self, command: u64) -> bool {
+        let is_named = |name| self.running.schema.is_store_command(command, name);
+        is_named(LEASE) || is_named(LEASED)
     }
 
     /// Adds the program's new commands to the base. A command that waits for a switch is added only if
     /// another program has used it, because a rollback may still change its types.
     pub(crate) fn extended_base(&self, is_used: impl Fn(u64) -> bool) -> Arc<GroupSchema> {
         self.base.with_commands(&self.running.schema, |number| {
-            self.translation.is_identity() || (self.is_early(number) && is_used(number))
+            self.translation.is_identity()
+                || self.is_for_leases(number)
+                || (self.is_early(number) && is_used(number))
         })
     }
 

@@ -17,6 +17,10 @@ use super::model::{GroupSchema, Part, RETIRED, Role};
 
 /// The name of the command that writes to several collections if its reads are still valid.
 pub const TRANSACTION: &str = "transaction";
+/// The name of the command that grants, renews and revokes leases.
+pub const LEASE: &str = "lease";
+/// The name of the command that ties a write to a lease. Its declared arguments follow the whole command of that write.
+pub const LEASED: &str = "leased";
 
 /// The stored name of the collection with this write command. It is empty for a collection that stands alone.
 fn stored_name(command: &str) -> String {
@@ -33,6 +37,12 @@ pub(super) fn label(command: &str) -> String {
 }
 
 impl GroupSchema {
+    /// Whether this is a store, and the command with this number has the given name.
+    pub(super) fn is_store_command(&self, number: u64, name: &str) -> bool {
+        let arguments = self.parts.get(&(Role::Arguments, number));
+        arguments.and_then(Part::method) == Some(name) && self.is_store()
+    }
+
     pub fn retire(&mut self, command: &str) {
         self.collections.push(format!("{RETIRED}{command}"));
     }

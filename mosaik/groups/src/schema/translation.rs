@@ -14,7 +14,7 @@ use mosaik_base::{
 use super::{
     model::{GroupSchema, Key, Role, STATE},
     program::{Cursor, Members, ProgramSchema, Slot},
-    store::label,
+    store::{LEASED, label},
     switch::SchemaTag,
 };
 
@@ -265,6 +265,7 @@ impl Walk<'_> {
             // A transaction's arguments consist of several types, so that command has its own walk.
             let converted = match self.program.compound {
                 Some((number, walk)) if number == method => walk(&mut self),
+                _ if self.program.schema.is_store_command(method, LEASED) => self.leased(method),
                 _ => self.convert(role, method),
             };
             converted.map_err(|why| Untranslatable {
@@ -277,6 +278,14 @@ impl Walk<'_> {
             bytes: self.finish(),
             methods,
         })
+    }
+
+    /// Converts the write that a store's `leased` command wraps. Unlike a transaction, a client without types sends it too.
+    fn leased(&mut self, method: u64) -> Result<(), ErrorText> {
+        let write = *self.rest.first_chunk().ok_or("the write is missing")?;
+        self.copy(size_of::<u64>());
+        self.convert(Role::Arguments, u64::from_le_bytes(write))?;
+        self.convert(Role::Arguments, method)
     }
 
     /// Keeps any trailing bytes, so that the decoder reports them.

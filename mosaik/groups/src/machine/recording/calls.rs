@@ -33,7 +33,7 @@ use crate::{
         seal::{Failure, FiredTimer},
         session::{Request, Sessions, Verdict},
     },
-    schema::{GroupSchema, Role, SchemaState, Switch, TRANSACTION},
+    schema::{GroupSchema, LEASED, Role, SchemaState, Switch, TRANSACTION},
     storage::Kind,
 };
 
@@ -408,6 +408,9 @@ impl Calls {
         if schema.is_store() && method == number(TRANSACTION) {
             return Some((take_transaction(schema, &mut bytes)?, bytes));
         }
+        if schema.is_store() && method == number(LEASED) {
+            return Some((take_leased(schema, &mut bytes)?, bytes));
+        }
         let mut arguments = take_json(schema, Role::Arguments, method, &mut bytes)?;
         let values = arguments.items().unwrap_or_default();
         // The description may belong to another version of the method.
@@ -419,6 +422,15 @@ impl Calls {
         }
         Some((arguments, bytes))
     }
+}
+
+/// Shows a write under the name of its collection's command, beside the lease that it is tied to.
+fn take_leased(schema: &GroupSchema, bytes: &mut &[u8]) -> Option<JsonText> {
+    let method = u64::from_le_bytes(take_value(bytes)?);
+    let name = schema.command_name(method);
+    let write = take_json(schema, Role::Arguments, method, bytes)?;
+    let terms = take_json(schema, Role::Arguments, number(LEASED), bytes)?;
+    Some(JsonText::object([(name.as_str(), write), ("terms", terms)]))
 }
 
 /// Lists the writes of a store's transaction, each under the name of its collection's command.
