@@ -101,8 +101,8 @@ pub use declared::{
 };
 pub use lock::{Lock, LockChange, LockGuard, LockHolder, LockReader, LockView, LockWriter};
 pub use map::{
-    Map, MapChange, MapReader, MapView, MapWriter, SortedMap, SortedMapReader, SortedMapView,
-    SortedMapWriter,
+    Map, MapChange, MapReader, MapView, MapWriter, SortedMap, SortedMapRange, SortedMapReader,
+    SortedMapView, SortedMapWriter,
 };
 pub use once::{Once, OnceChange, OnceReader, OnceView, OnceWriter};
 pub use queue::{

@@ -1,5 +1,6 @@
 //! The replicated map.
 
+mod range;
 pub(crate) mod state;
 pub(crate) mod transaction;
 
@@ -24,6 +25,7 @@ use super::{
     },
 };
 use crate::groups::GroupError;
+pub use range::SortedMapRange;
 use state::{MapState, MapWrite, MapWrote, SortedMapState};
 use transaction::{MapTransaction, SortedMapTransaction};
 
@@ -669,16 +671,13 @@ impl<K: Key, V: Value> SortedMapReader<K, V> {
         self.0.look(|map| map.last().map(cloned))
     }
 
-    /// Returns clones of the entries in a key range, in ascending order. Use [`view`](Self::view)
-    /// to borrow the entries.
+    /// Iterates over clones of the entries in a key range, in ascending order.
+    ///
+    /// The iterator shows the map as it is now, and clones a value only when it gets there. So
+    /// `range(key..).next()` takes O(log n). Use [`view`](Self::view) to borrow the entries.
     #[track_caller]
-    pub fn range(&self, range: impl RangeBounds<K>) -> std::vec::IntoIter<(K, V)> {
-        let (start, end) = span(&range);
-        let entries: Vec<_> = self.0.look(|map| {
-            let entries = map.range((start.as_ref(), end.as_ref()));
-            entries.map(cloned).collect()
-        });
-        entries.into_iter()
+    pub fn range(&self, range: impl RangeBounds<K>) -> SortedMapRange<K, V> {
+        SortedMapRange::new(self.view().0, span(&range))
     }
 }
 

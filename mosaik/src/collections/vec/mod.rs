@@ -35,7 +35,7 @@ use transaction::VecTransaction;
 /// | `len`, `is_empty`, `view` | O(1) | nothing |
 /// | `push_back`, `push_front`, `pop_back`, `pop_front` | O(1) | the element |
 /// | `set`, `swap`, `truncate` | O(log n) | an index, and the element |
-/// | `insert`, `remove` | O(log n), but slow: 0.1 ms at 100,000 elements | an index, and the element |
+/// | `insert`, `remove` | up to O(n): 0.1 ms at 100,000 elements | an index, and the element |
 /// | `extend` | O(elements) | the elements, one entry |
 /// | `index_of`, `iter` | O(n) | nothing |
 ///

@@ -26,8 +26,8 @@ use crate::collections::state::{
 /// The replicated state of a vector, which can grow and shrink at both ends.
 ///
 /// Access to either end or to a single element takes nearly constant time. Inserting or removing in
-/// the middle splits and rejoins the tree. That takes logarithmic time, but is a few hundred times
-/// slower than at an end.
+/// the middle splits and rejoins the tree. That moves thousands of neighbours and loosens the tree, so it
+/// is a few hundred times slower than at an end, and not logarithmic.
 ///
 /// An element keeps its version stamp when it moves, so the same stamp at an index means the same
 /// element.
