@@ -35,7 +35,7 @@ pub(crate) const READ: u64 = number("mosaik::read");
 /// The most rows of a page.
 pub(super) const PAGE_ROWS: u32 = 2048;
 /// The most open readings of a replica. A further reading is refused, unless it ends with its first page.
-const MAX_READINGS: usize = 64;
+pub(super) const MAX_READINGS: usize = 64;
 /// A reading that is idle for this time ends.
 const MAX_IDLE: Duration = Duration::from_secs(60);
 
@@ -158,12 +158,13 @@ impl Readings {
         Ok(types)
     }
 
-    /// Returns the first page of the selected items. Returns `None` if too many readings are open.
+    /// Returns the first page of the selected items. Returns `None` if they need more pages, and `limit` readings are open.
     pub(super) fn open(
         &self,
         state: SharedState,
         selection: &Selection,
         rules: &Arc<Rules>,
+        limit: usize,
     ) -> Result<Option<Items>, PageError> {
         let only_page = |rows| Some(Items { rows, next: None });
         let span = match selection {
@@ -176,10 +177,16 @@ impl Readings {
                 let rows: Result<_, _> = state.rows(rules).collect();
                 return rows.map(only_page).map_err(PageError::Failed);
             }
+            // The watchers that wait for room must not encode a page at each try.
+            Selection::All
+                if state.item_count() > PAGE_ROWS as usize && lock(&self.0).open.len() >= limit =>
+            {
+                return Ok(None);
+            }
             Selection::All => (Bound::Unbounded, Bound::Unbounded),
             Selection::Range(span) => span.clone(),
         };
-        self.serve(Reading {
+        let reading = Reading {
             state,
             rules: rules.clone(),
             rest: Range {
@@ -188,14 +195,15 @@ impl Readings {
                 limit: PAGE_ROWS,
             },
             used: rt::now(),
-        })
+        };
+        self.serve(reading, limit)
     }
 
     /// Returns a further page, or `None` if this member does not have it. Each page is served once, so a
     /// repeated request cannot skip the page whose response was lost.
     pub(super) fn next(&self, id: u64) -> Result<Option<Items>, PageError> {
         let reading = lock(&self.0).open.remove(&id);
-        reading.map_or(Ok(None), |reading| self.serve(reading))
+        reading.map_or(Ok(None), |reading| self.serve(reading, usize::MAX))
     }
 
     pub(super) fn expire(&self) {
@@ -203,20 +211,19 @@ impl Readings {
     }
 
     /// Encodes a page without holding the lock, which the publication of each write takes.
-    fn serve(&self, mut reading: Reading) -> Result<Option<Items>, PageError> {
+    fn serve(&self, mut reading: Reading, limit: usize) -> Result<Option<Items>, PageError> {
         let mut pager = Pager::new(&reading.rest, &reading.rules);
         reading.state.page(&mut pager)?;
         let (rows, after) = pager.finish();
         if after.is_none() {
             return Ok(Some(Items { rows, next: None }));
         }
-        let is_new = reading.rest.after.is_none();
         reading.rest.after = after;
         reading.used = rt::now();
 
         let mut table = lock(&self.0);
         table.expire();
-        if is_new && table.open.len() >= MAX_READINGS {
+        if table.open.len() >= limit {
             return Ok(None);
         }
         let id = rt::random_u64();
@@ -285,7 +292,12 @@ mod tests {
             let readings = Readings::default();
             let tasks = Tasks::new(tracing::Span::none());
             let open = || {
-                let opened = readings.open(state.clone(), &Selection::All, &Arc::default());
+                let opened = readings.open(
+                    state.clone(),
+                    &Selection::All,
+                    &Arc::default(),
+                    MAX_READINGS,
+                );
                 opened.unwrap()
             };
             // The second round needs a new sweeping task.

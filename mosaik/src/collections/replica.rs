@@ -17,7 +17,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use super::{
     paging::{self, PAGE, PageError},
     published::Published,
-    reading::{ProgramOf, READ, Request, Response, Selection},
+    reading::{MAX_READINGS, ProgramOf, READ, Request, Response, Selection},
     slots::{Contents, Slots, Transaction},
     state::{
         State,
@@ -190,7 +190,7 @@ fn read(look: Look<'_>, program: ProgramOf, request: Request) -> Result<Response
     let selection = opening.key.map_or(Selection::All, Selection::Key);
     let opened = published
         .readings
-        .open(feed.state(), &selection, &types.rules);
+        .open(feed.state(), &selection, &types.rules, MAX_READINGS);
     Ok(Response::of(opened, Response::crowded()))
 }
 

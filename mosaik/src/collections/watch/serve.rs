@@ -20,7 +20,7 @@ use crate::{
     collections::{
         feed::{Batch, Feed},
         published::Published,
-        reading::{Items, ProgramOf, Readings, Selection},
+        reading::{Items, MAX_READINGS, ProgramOf, Readings, Selection},
         state::{
             pager::PageError,
             rows::{Row, Verb},
@@ -35,8 +35,10 @@ use crate::{
 
 /// How long a member tries to catch up with the leader for one request.
 const MAX_CATCH_UP: Duration = Duration::from_secs(10);
+/// A reset of several pages waits while this number of readings are open, so that watchers leave room for plain reads.
+const MAX_RESETS: usize = MAX_READINGS / 2;
 /// The pause before a watcher tries again, if the member cannot catch up or has no room for a reset.
-const RETRY: Duration = Duration::from_millis(250);
+const RETRY: Duration = Duration::from_millis(500);
 
 /// Makes the member of a store answer the watches of clients.
 pub(in crate::collections) fn serve_clients(store: &Store, program: ProgramOf) {
@@ -141,7 +143,10 @@ impl Server<'_> {
             return Ok(postponed(place).await);
         }
         let (state, cursor) = self.feed.latest();
-        let Some(mut items) = self.readings.open(state, selection, self.rules)? else {
+        let Some(mut items) = self
+            .readings
+            .open(state, selection, self.rules, MAX_RESETS)?
+        else {
             return Ok(postponed(place).await);
         };
         items.rows.insert(0, Row::bare(Verb::Reset));
@@ -188,6 +193,6 @@ fn listing(Items { mut rows, next }: Items, cursor: Cursor) -> Page {
 
 /// Has the watcher repeat its request after a pause.
 async fn postponed(place: Place) -> Page {
-    rt::sleep(RETRY).await;
+    rt::sleep(rt::jitter(RETRY)).await;
     Page::empty(place)
 }
