@@ -20,6 +20,8 @@ Examples:
   mosaik get prices                          all items of a collection, one on each line
   mosaik get prices ETH                      the value of one key
   mosaik get shop.stock --watch              a field of a store, and then its changes
+  mosaik get flags --watch --prefix eu/      only the keys that begin with `eu/`
+  mosaik get flags --watch --after start     with cursors, from which a later watch resumes
   mosaik get shop.nightly                    the holder of a lock
 
 Exit codes:
@@ -97,6 +99,30 @@ pub(in crate::cli) struct Get {
     /// Print the contents as changes, and then each further change
     #[arg(long)]
     pub(super) watch: bool,
+    /// Watch only the keys of a `SortedMap` that begin with this text
+    #[arg(long, value_name = "TEXT", requires = "watch", conflicts_with_all = ["item", "from", "to"])]
+    pub(super) prefix: Option<String>,
+    /// Watch the keys of a `SortedMap` from this one on
+    #[arg(
+        long,
+        value_name = "KEY",
+        requires = "watch",
+        conflicts_with = "item",
+        allow_negative_numbers = true
+    )]
+    pub(super) from: Option<String>,
+    /// Watch the keys of a `SortedMap` before this one
+    #[arg(
+        long,
+        value_name = "KEY",
+        requires = "watch",
+        conflicts_with = "item",
+        allow_negative_numbers = true
+    )]
+    pub(super) to: Option<String>,
+    /// Resume the watch after a cursor, and print a cursor with each change; begin with `start`
+    #[arg(long, value_name = "CURSOR", requires = "watch")]
+    pub(super) after: Option<String>,
     #[command(flatten)]
     pub(super) common: Common,
 }
