@@ -12,7 +12,6 @@ use std::{
 use bytes::Bytes;
 use tokio::sync::{Notify, watch};
 
-use super::mirror::Mirror;
 use crate::{
     memory::{self, Charge, MAX_BUFFERS},
     problem::{Code, Problem},
@@ -34,7 +33,6 @@ pub(crate) enum Subject {
     Group { name: String, key: Option<String> },
     Durable { topic: String, keys: Vec<String> },
     Volatile { topic: String, keys: Vec<String> },
-    Collection { store: String, field: String },
 }
 
 /// The running feeds of each subject, oldest first.
@@ -61,8 +59,6 @@ pub(super) struct Ring {
     following: HashMap<Arc<str>, u64>,
     /// The id that precedes the oldest frame.
     before: Option<Arc<str>>,
-    /// The contents of a collection after the newest frame.
-    pub(super) mirror: Option<Mirror>,
     /// The time of a volatile topic's newest gap.
     pub(super) last_gap: Option<Instant>,
     /// Set once the source has ended. After `Ok`, a new feed can continue.
@@ -225,8 +221,7 @@ impl Feed {
         self.change(|ring| self.push_onto(ring, frame, id));
     }
 
-    /// Like `push`, within a [`change`](Self::change).
-    pub(super) fn push_onto(&self, ring: &mut Ring, frame: Bytes, id: Option<&str>) {
+    fn push_onto(&self, ring: &mut Ring, frame: Bytes, id: Option<&str>) {
         // Old frames must not crowd out the calls. A source that waits has fewer unread bytes than the lower limit.
         let most = match memory::used() < MAX_BUFFERS / 2 {
             true => MAX_LAG,
@@ -255,15 +250,6 @@ impl Ring {
     /// Lets no further client join after the frames so far, because they may be of another history.
     pub(super) fn forget_ids(&mut self) {
         self.following.clear();
-    }
-
-    /// Leaves all clients behind, so that they take the new contents.
-    pub(super) fn replace_contents(&mut self, mirror: Mirror) {
-        *self = Self {
-            first: self.end_number() + 1,
-            mirror: Some(mirror),
-            ..Self::default()
-        };
     }
 
     fn end_number(&self) -> u64 {
@@ -328,13 +314,6 @@ impl Reader {
         };
         self.next += 1;
         Step::Frame(frame.clone(), id.clone())
-    }
-
-    /// Moves past the newest frame, and returns the contents of the collection at that place.
-    pub(super) fn skip_all(&mut self) -> Option<Mirror> {
-        let ring = self.ring.borrow();
-        self.next = ring.end_number();
-        ring.mirror.clone()
     }
 
     fn note_caught_up(&self) {

@@ -51,6 +51,11 @@ pub(crate) fn frame(name: &str, id: Option<&str>, data: &str) -> Bytes {
     charged(parts.concat())
 }
 
+/// Sets the id after which a client resumes. Without data, this is no event.
+pub(super) fn id_frame(id: &str) -> Bytes {
+    charged(format!("id: {id}\n\n"))
+}
+
 /// Returns equal JSON without any character that a client may take for the end of a line.
 ///
 /// Python's `splitlines` also splits at three characters that JSON allows in a string. Without their escapes,

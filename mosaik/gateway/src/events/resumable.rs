@@ -111,7 +111,7 @@ async fn join(gateway: &Gateway, subject: &Subject, id: &str) -> Result<Reader, 
             let source = |feed| read(feed, topic, keys.clone(), after);
             feeds.join_or_start(subject, Some(id), Duration::ZERO, source)
         }
-        _ => Err(Code::Failed.because("the stream cannot be resumed")),
+        Subject::Volatile { .. } => Err(Code::Failed.because("the stream cannot be resumed")),
     }
 }
 

@@ -1,30 +1,31 @@
 //! The contents and the changes of a collection.
 //!
-//! A member allows only 64 readings of a store. So all clients share one reading, and get the contents from its mirror.
+//! Each client has a watch of its own, because a member keeps nothing for a watcher, and wakes only those that a
+//! change concerns. The gateway asks for the next page once the client has taken the last one, so it holds one page
+//! for each client.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::VecDeque, sync::Arc};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
-use mosaik::dynamic::Store;
+use mosaik::dynamic::{Store, Watch, WatchOptions, Watched};
 
-use super::{
-    feed::{Feed, Reader, Step, Subject},
-    frames::{Frames, frame},
-    mirror::{Listing, Mirror, part},
+use super::frames::{Frames, frame, id_frame};
+use crate::{
+    gateway::Gateway,
+    memory::{self, MAX_BUFFERS},
+    problem::{Code, Problem},
+    request::limited,
 };
-use crate::{gateway::Gateway, problem::Problem, request::limited};
-
-/// A reading outlasts its last client by this time. A member keeps an abandoned reading just as long.
-const LINGER: Duration = Duration::from_secs(60);
 
 /// `field` is `None` for the only collection.
 pub(crate) async fn frames(
     gateway: &Arc<Gateway>,
     store: &str,
     field: Option<&str>,
+    options: WatchOptions,
 ) -> Result<Frames, Problem> {
-    let client = Client::join(gateway.clone(), store.into(), field.map(Into::into)).await?;
+    let client = Client::open(gateway, store, field, options).await?;
     let frames = stream::unfold(client, |mut client| async move {
         Some((client.next().await, client))
     });
@@ -35,83 +36,71 @@ struct Client {
     gateway: Arc<Gateway>,
     store: String,
     field: Option<String>,
-    reader: Reader,
-    /// The rest of the contents, which precede the reader's place.
-    listing: Option<Listing>,
+    /// Its `after` is the id of the last frame in `frames`.
+    options: WatchOptions,
+    handle: Arc<Store>,
+    watch: Watch,
+    frames: VecDeque<Bytes>,
 }
 
 impl Client {
-    async fn join(
-        gateway: Arc<Gateway>,
-        store: String,
-        field: Option<String>,
+    async fn open(
+        gateway: &Arc<Gateway>,
+        store: &str,
+        field: Option<&str>,
+        options: WatchOptions,
     ) -> Result<Self, Problem> {
-        let handle = gateway.handles.store(&store).await?;
-        let subject = Subject::Collection {
-            store: store.clone(),
-            field: handle.collection(field.as_deref()).await?.name,
-        };
-        let source = |feed| read(feed, handle, field.clone());
-        let mut reader = gateway
-            .feeds
-            .join_or_start(&subject, None, LINGER, source)?;
+        let handle = gateway.handles.store(store).await?;
         Ok(Self {
-            listing: reader.skip_all().map(Mirror::into_listing),
-            gateway,
-            store,
-            field,
-            reader,
+            watch: handle.watch_with(field, options.clone()).await?,
+            gateway: gateway.clone(),
+            store: store.into(),
+            field: field.map(Into::into),
+            options,
+            handle,
+            frames: VecDeque::new(),
         })
     }
 
     async fn next(&mut self) -> Result<Bytes, Problem> {
         loop {
-            if let Some(frame) = self.listing.as_mut().and_then(Iterator::next) {
+            if let Some(frame) = self.frames.pop_front() {
                 return Ok(frame);
             }
-            self.listing = None;
-            self.reader.ready().await;
-            match self.reader.take() {
-                Step::Frame(frame, _) => return Ok(frame),
-                Step::Behind => self.listing = self.reader.skip_all().map(Mirror::into_listing),
-                Step::Ended(ended) => {
-                    ended?;
-                    let gateway = self.gateway.clone();
-                    *self = Self::join(gateway, self.store.clone(), self.field.clone()).await?;
-                }
+            let lines = self.watch.page().await?;
+            if self.handle.is_current() {
+                self.add(lines)?;
+            } else {
+                // The handle may show values in outdated forms, so a new one reads the page again.
+                let field = self.field.as_deref();
+                *self = Self::open(&self.gateway, &self.store, field, self.options.clone()).await?;
             }
         }
     }
-}
 
-/// Feeds the changes. Returns `Ok` once the handle may show values in outdated forms.
-async fn read(feed: Arc<Feed>, store: Arc<Store>, field: Option<String>) -> Result<(), Problem> {
-    let mut reading = store.watch(field.as_deref(), None);
-    // The contents between a reset and the end of its listing, which no client sees yet.
-    let mut unfinished = None;
-    while let Some(changes) = reading.page().await? {
-        if !store.is_current() {
-            break;
+    fn add(&mut self, lines: Vec<Watched>) -> Result<(), Problem> {
+        // The pages of slow clients must not crowd out the calls.
+        if !lines.is_empty() && memory::used() > MAX_BUFFERS / 4 * 3 {
+            let why = "the gateway's buffers have no room for the changes of the collection";
+            return Err(Code::Busy.because(why));
         }
-        for change in changes {
-            let text = frame("", None, &limited(&change)?);
-            match (part(&change, "change").as_str(), &mut unfinished) {
-                (Some("reset"), _) => unfinished = Some(Mirror::default()),
-                (Some("listed"), _) => {
-                    let contents = unfinished.take().unwrap_or_default();
-                    feed.change(|ring| ring.replace_contents(contents));
-                }
-                (_, Some(contents)) => contents.apply(&change, &text)?,
-                (_, None) => {
-                    let mut applied = Ok(());
-                    feed.change(|ring| {
-                        applied = ring.mirror.get_or_insert_default().apply(&change, &text);
-                        feed.push_onto(ring, text, None);
-                    });
-                    applied?;
-                }
-            }
+        let cursor = self.watch.cursor();
+        if lines.is_empty() && self.options.after.as_ref().is_some_and(|id| *id != cursor) {
+            // Without a recent id, a client of a quiet key would get a reset when it reconnects.
+            self.frames.push_back(id_frame(&cursor));
+            self.options.after = Some(cursor);
         }
+        for line in lines {
+            let id = Some(line.cursor.as_str());
+            self.frames.push_back(match line {
+                Watched { is_reset: true, .. } => frame("reset", id, "{}"),
+                Watched {
+                    is_listed: true, ..
+                } => frame("listed", id, "{}"),
+                _ => frame("", id, &limited(&line.change)?),
+            });
+            self.options.after = Some(line.cursor);
+        }
+        Ok(())
     }
-    Ok(())
 }

@@ -248,10 +248,25 @@ impl Walk<'_> {
         let mut change =
             json!({ "type": "object", "required": ["change"], "properties": row["properties"] });
         change["properties"]["change"] = text();
-        let watch = routes.operation(EVENTS, "Lists the contents, and then each change.");
+        self.watch(routes, collection.kind, change);
+        Ok(())
+    }
+
+    fn watch(&mut self, routes: &Routes<'_>, kind: Kind, change: Value) {
+        let summary = "Lists the selected items and then each change to them, or resumes after the id of an event.";
+        let selectors: &[&str] = match kind {
+            Kind::SortedMap => &["key", "prefix", "from", "to"],
+            Kind::Map | Kind::Set | Kind::PriorityQueue => &["key"],
+            _ => &[],
+        };
+        let mut watch = routes
+            .operation(EVENTS, summary)
+            .parameter("query", "after", text());
+        for name in selectors {
+            watch = watch.parameter("query", name, text());
+        }
         let path = format!("{}/events", routes.path);
         self.builder.add("get", &path, watch.events(change));
-        Ok(())
     }
 
     fn pages(&mut self, routes: &Routes<'_>, kind: Kind, items: Value) {

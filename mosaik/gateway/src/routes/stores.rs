@@ -9,7 +9,9 @@ use axum::{
     http::{HeaderMap, StatusCode, Uri, header},
     response::{IntoResponse as _, Response},
 };
-use mosaik::dynamic::{CollectionKind as Kind, Input, JsonText, PageOptions, Reading, Store};
+use mosaik::dynamic::{
+    CollectionKind as Kind, Input, JsonText, PageOptions, Reading, Store, WatchOptions,
+};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -21,7 +23,7 @@ use crate::{
     problem::{Code, Problem},
     request::{
         ACCESS_TOKEN, Handled, JsonBody, MAX_ANSWER, Names, Query, check_memory, json, json_text,
-        refuse_idempotency_key,
+        refuse_idempotency_key, resumed_after,
     },
     rules::{ONLY_FIELD, Right},
     tokens::Caller,
@@ -285,9 +287,19 @@ pub(super) async fn events(
     Extension(caller): Extension<Arc<Caller>>,
     Names(target): Names<Target>,
     uri: Uri,
+    headers: HeaderMap,
 ) -> Handled {
     target.check(&caller, Right::Read)?;
-    Query::only(&uri, &[ACCESS_TOKEN])?;
-    let frames = watch::frames(&gateway, &target.name, target.field()).await?;
+    let query = Query::only(
+        &uri,
+        &["key", "prefix", "from", "to", "after", ACCESS_TOKEN],
+    )?;
+    let mut options = WatchOptions::default();
+    options.key = query.one("key")?.map(Input::text);
+    options.prefix = query.one("prefix")?.map(str::to_owned);
+    options.from = query.one("from")?.map(Input::text);
+    options.to = query.one("to")?.map(Input::text);
+    options.after = resumed_after(&headers, &query)?.map(str::to_owned);
+    let frames = watch::frames(&gateway, &target.name, target.field(), options).await?;
     Ok(events::respond(&gateway, caller, frames, Ending::Reconnect))
 }

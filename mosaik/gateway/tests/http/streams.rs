@@ -169,6 +169,65 @@ fn many_watchers_get_the_same_contents() {
 }
 
 #[test]
+fn watch_of_a_key_resumes_at_another_gateway() {
+    let site = Site::start();
+    let [first, second] = [(); 2].map(|()| site.ready_gateway());
+    let put = |key: &str, count: u8| {
+        let line = format!("PUT stores/shop/stock/items/{key}");
+        first.request(&line).json(count).ok();
+    };
+    let figs = "GET stores/shop/stock/events?key=figs";
+    put("nuts", 1);
+    let mut watcher = first.request(figs).send();
+    // A client that is cut off within the items must get them all again.
+    assert_eq!(watcher.expect("reset").id, "start");
+    let listed = watcher.expect("listed");
+    for (key, count) in [("figs", 2), ("nuts", 3), ("figs", 4)] {
+        put(key, count);
+    }
+    let seen = watcher.expect("");
+    assert_eq!(seen.data["value"], "2");
+
+    let again = second.request(&format!("{figs}&after={}", listed.id));
+    assert_eq!(again.clone().send().data(), seen.data);
+    let mut resumed = again.header("Last-Event-ID", &seen.id).send();
+    assert_eq!(resumed.data()["value"], "4");
+}
+
+#[test]
+fn watch_takes_only_a_selection_that_fits() {
+    let site = Site::start();
+    let gateway = site.ready_gateway();
+    let shop = |verb: &str, path: &str| gateway.request(&format!("{verb} stores/shop/{path}"));
+    let shelf = |row: u8| format!("%5B{row},%22%22%5D");
+    let put = |row| {
+        let path = format!("shelves/items/{}", shelf(row));
+        shop("PUT", &path).json("\"Buy\"").ok();
+    };
+    [1, 2, 10].into_iter().for_each(put);
+    let range = format!("shelves/events?from={}&to={}", shelf(2), shelf(10));
+    let mut watcher = shop("GET", &range).send();
+    watcher.expect("reset");
+    assert_eq!(watcher.data()["key"][0], 2);
+    watcher.expect("listed");
+    [1, 10, 9].into_iter().for_each(put);
+    assert_eq!(watcher.data()["key"][0], 9);
+
+    for path in [
+        "stock/events?prefix=a",
+        "stock/events?from=a",
+        "stock/events?after=a",
+        "shelves/events?prefix=a",
+        "shelves/events?key=a",
+        "log/events?key=0",
+        "motto/events?key=a",
+        &format!("{range}&key={}", shelf(2)),
+    ] {
+        shop("GET", path).fails("400 invalid did_not_run");
+    }
+}
+
+#[test]
 fn stop_ends_the_streams_and_finishes_the_calls() {
     let site = Site::start();
     let gateway = site.ready_gateway();
