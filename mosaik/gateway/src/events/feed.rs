@@ -6,7 +6,7 @@ use std::{
         Arc, Mutex, MutexGuard,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
-    time::{Duration, Instant},
+    time::Instant,
 };
 
 use bytes::Bytes;
@@ -95,12 +95,11 @@ impl Feeds {
         older.map(|older| *reader = older).is_some()
     }
 
-    /// Like [`join`](Self::join), but starts a feed if none fits. The feed ends once it has had no client for `linger`.
+    /// Like [`join`](Self::join), but starts a feed if none fits. The feed ends with its last client.
     pub(super) fn join_or_start<F>(
         self: &Arc<Self>,
         subject: &Subject,
         id: Option<&str>,
-        linger: Duration,
         source: impl FnOnce(Arc<Feed>) -> F,
     ) -> Result<Reader, Problem>
     where
@@ -111,7 +110,7 @@ impl Feeds {
         if let Some(reader) = running.find_map(|feed| Reader::after(feed, id)) {
             return Ok(reader);
         }
-        self.insert(all, subject, id, linger, source)
+        self.insert(all, subject, id, source)
     }
 
     /// Starts a feed even if others are running. The feed ends with its last client.
@@ -123,7 +122,7 @@ impl Feeds {
     where
         F: Future<Output = Result<(), Problem>> + Send + 'static,
     {
-        self.insert(lock(&self.0), subject, None, Duration::ZERO, source)
+        self.insert(lock(&self.0), subject, None, source)
     }
 
     fn insert<F>(
@@ -131,7 +130,6 @@ impl Feeds {
         mut all: MutexGuard<'_, HashMap<Subject, Vec<Arc<Feed>>>>,
         subject: &Subject,
         id: Option<&str>,
-        linger: Duration,
         source: impl FnOnce(Arc<Feed>) -> F,
     ) -> Result<Reader, Problem>
     where
@@ -152,7 +150,7 @@ impl Feeds {
         let source = tokio::spawn(source(feed.clone()));
         let feeds = self.clone();
         let subject = subject.clone();
-        tokio::spawn(async move { feeds.supervise(&subject, &feed, linger, source).await });
+        tokio::spawn(async move { feeds.supervise(&subject, &feed, source).await });
         Ok(reader)
     }
 
@@ -160,22 +158,12 @@ impl Feeds {
         &self,
         subject: &Subject,
         feed: &Arc<Feed>,
-        linger: Duration,
         mut source: tokio::task::JoinHandle<Result<(), Problem>>,
     ) {
-        let unused = async {
-            loop {
-                feed.ring.closed().await;
-                tokio::time::sleep(linger).await;
-                if feed.ring.is_closed() {
-                    return;
-                }
-            }
-        };
         let end = tokio::select! {
             ended = &mut source => ended.unwrap_or_else(|panic| Err(Code::Failed.because(panic))),
             // A client that joins right now moves on to a new feed.
-            () = unused => Ok(()),
+            () = feed.ring.closed() => Ok(()),
         };
         source.abort();
         let mut all = lock(&self.0);
@@ -340,7 +328,7 @@ mod tests {
     };
 
     fn start(feeds: &Arc<Feeds>, id: &str) -> Reader {
-        let reader = feeds.join_or_start(&SUBJECT, Some(id), Duration::ZERO, |_| pending());
+        let reader = feeds.join_or_start(&SUBJECT, Some(id), |_| pending());
         reader.unwrap()
     }
 

@@ -103,13 +103,13 @@ async fn join(gateway: &Gateway, subject: &Subject, id: &str) -> Result<Reader, 
             let after = parse_cursor(id)?;
             let group = gateway.handles.group(name, key.as_deref()).await?;
             let source = |feed| follow(feed, group, after);
-            feeds.join_or_start(subject, Some(id), Duration::ZERO, source)
+            feeds.join_or_start(subject, Some(id), source)
         }
         Subject::Durable { topic, keys } => {
             let after = parse_position(id)?;
             let topic = gateway.handles.topic(topic).await?;
             let source = |feed| read(feed, topic, keys.clone(), after);
-            feeds.join_or_start(subject, Some(id), Duration::ZERO, source)
+            feeds.join_or_start(subject, Some(id), source)
         }
         Subject::Volatile { .. } => Err(Code::Failed.because("the stream cannot be resumed")),
     }
