@@ -76,6 +76,8 @@ mod book {
     mod discovery_reference {}
     #[doc = include_str!("../../book/src/store-reference.md")]
     mod store_reference {}
+    #[doc = include_str!("../../book/src/watches.md")]
+    mod watches {}
     #[doc = include_str!("../../book/src/durability.md")]
     mod durability {}
     #[doc = include_str!("../../book/src/online.md")]

@@ -248,6 +248,31 @@ fn watch_prints_each_change_and_outlives_its_member() {
 }
 
 #[test]
+fn watch_of_some_keys_resumes_after_a_printed_cursor() {
+    simulate(async {
+        let (shell, network) = Shell::new("resume").await;
+        let map = SortedMap::<String, u8>::writer(&network, "flags");
+        within(map.insert("eu/a".into(), 1)).await.unwrap();
+        let mut first = shell.start("get flags --watch --prefix eu/ --after start");
+        let start = next_few(&mut first, 3).await;
+        let item = json!({ "change": "set", "key": "eu/a", "value": 1, "cursor": "start" });
+        assert_eq!(start[1], item);
+
+        for key in ["us/a", "eu/b"] {
+            map.insert(key.into(), 2).await.unwrap();
+        }
+        let live = next(&mut first).await;
+        assert_eq!(live["key"], "eu/b");
+        let cursor = start[2]["cursor"].as_str().unwrap();
+        let again = format!("get flags --watch --from eu/ --to eu0 --after {cursor}");
+        assert_eq!(next(&mut shell.start(&again)).await["key"], "eu/b");
+        shell
+            .check(&[("get flags --watch --after 12", 1, "neither `start` nor")])
+            .await;
+    });
+}
+
+#[test]
 #[ignore = "long"]
 fn put_and_remove_write_every_kind() {
     simulate(async {

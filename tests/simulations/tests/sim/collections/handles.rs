@@ -442,15 +442,14 @@ fn change_feed_reproduces_map() {
         let there = view.ascending().map(|(key, price)| (key.clone(), *price));
         assert!(copy.into_iter().eq(there));
 
-        // Resuming from a cursor replays changes on a node with an open feed, and resets on a node
-        // without one.
+        // Resuming from a cursor replays the later changes, also on a node that has had no feed.
         within(one.insert(key(9), 9)).await.unwrap();
         let mut again = two.changes_from(last);
         let (cursor, change) = within(again.next()).await.unwrap();
         assert_matches!(change, MapChange::Inserted { value: 9, .. });
         assert!(cursor.version() > last.version());
         let (_, change) = within(one.changes_from(last).next()).await.unwrap();
-        assert_matches!(change, MapChange::Reset(_));
+        assert_matches!(change, MapChange::Inserted { value: 9, .. });
         within(two.leave()).await;
         while within(changes.next()).await.is_some() {}
     });

@@ -11,3 +11,4 @@ mod transactions;
 mod transfers;
 mod ttl;
 mod values;
+mod watches;
