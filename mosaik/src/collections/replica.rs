@@ -24,7 +24,6 @@ use super::{
         stamp::{Origin, Stamps},
     },
     store_state::{DecodedPart, States},
-    watch::message::WATCH,
 };
 use crate::groups::{
     Application, AskError, ConversionCursor, Ctx, Cursor, Here, Interface, Program, Rebase, Reply,
@@ -153,8 +152,6 @@ fn ask(
         (PAGE, request) => {
             Ok(reply.put(&page(look, program, &Unknown::all_arguments(request)?)?)?)
         }
-        // The member is so new that it does not hold queries yet. The client tries again.
-        (WATCH, _) => Err(AskError::Restoring),
         (number, _) => Err(Unknown::method(number).into()),
     }
 }

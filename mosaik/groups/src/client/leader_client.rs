@@ -23,6 +23,7 @@ use mosaik_net::{
 use tokio::sync::oneshot;
 use tracing::debug;
 
+use super::pages::HELD;
 use crate::{
     leader::proposer::MAX_ITEM,
     machine::Item,
@@ -57,6 +58,8 @@ enum Waiter {
     Submit(oneshot::Sender<SubmitResult>, usize),
     Read(oneshot::Sender<ReadIndexResult>),
     Query(oneshot::Sender<Answered>),
+    /// A query whose answer is not due before the member has news.
+    Held(oneshot::Sender<Answered>),
 }
 
 impl LeaderClient {
@@ -80,7 +83,7 @@ impl LeaderClient {
             let has_caller = |waiter: &Waiter| match waiter {
                 // A caller that has its result from the local replica no longer waits.
                 Waiter::Submit(reply, _) => !reply.is_closed(),
-                Waiter::Query(_) => true,
+                Waiter::Query(_) | Waiter::Held(_) => true,
                 // Such a request is already a batch of queries.
                 Waiter::Read(_) => false,
             };
@@ -135,13 +138,19 @@ impl LeaderClient {
 
     /// Asks a member to answer a query.
     pub async fn query(&self, query: Bytes) -> Answered {
-        let asked = self.ask(Waiter::Query, |id| Request::Query { id, query });
+        let waiter = match query.starts_with(&HELD) {
+            true => Waiter::Held,
+            false => Waiter::Query,
+        };
+        let asked = self.ask(waiter, |id| Request::Query { id, query });
         asked.await?.await.unwrap_or(Err(SubmitError::Unknown))
     }
 
-    /// Whether no item or query is waiting for a response.
+    /// Whether no item or query is waiting for a response. A held query does not count, because the
+    /// frequent pings of a busy client would keep its member from resting.
     pub fn is_idle(&self) -> bool {
-        !(self.requests.table()).has(1, |waiter| !matches!(waiter, Waiter::Read(_)))
+        let is_due = |waiter: &Waiter| matches!(waiter, Waiter::Submit(..) | Waiter::Query(_));
+        !self.requests.table().has(1, is_due)
     }
 
     /// Whether a large item is waiting for a response.
@@ -187,7 +196,7 @@ async fn receive(
                 }
             }
             Response::Queried { id, result } => {
-                if let Some(Waiter::Query(reply)) = table.take(id) {
+                if let Some(Waiter::Query(reply) | Waiter::Held(reply)) = table.take(id) {
                     drop(reply.send(result));
                 }
             }

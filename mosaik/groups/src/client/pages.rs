@@ -19,6 +19,9 @@ use crate::{
 /// The number of the query. No method can have this name. A cursor is in the request, and follows the page.
 pub const FOLLOW_FROM: u64 = number("mosaik::follow_from");
 
+/// The prefix of a query that a member [holds](crate::common::hooks::HeldQueries) for a higher layer.
+pub const HELD: [u8; 8] = number("mosaik::held").to_le_bytes();
+
 /// A member holds a query for at most this time, so that the client notices another charter.
 pub const MAX_WAIT: Duration = Duration::from_secs(2);
 

@@ -32,7 +32,7 @@ pub trait Responder: Send + Sync {
 ///
 /// No read barrier precedes such a query, so that it costs the group nothing while it waits.
 pub trait HeldQueries: Send + Sync {
-    /// Returns `None` for an ordinary query. Otherwise the future should complete within
+    /// Returns `None` if this member cannot answer the query. Otherwise the future should complete within
     /// [`MAX_WAIT`](crate::client::pages::MAX_WAIT), with the encoded answer.
     fn answer<'a>(&'a self, query: &'a [u8]) -> Option<BoxFuture<'a, Result<Vec<u8>, ErrorText>>>;
 }

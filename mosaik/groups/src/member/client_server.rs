@@ -15,7 +15,7 @@ use super::{local_member::LocalMember, peers::PeerConnection, replica::Replica, 
 use crate::{
     client::{
         leader_client::DISOWNED,
-        pages::{FOLLOW_FROM, PageRequest, next_page},
+        pages::{FOLLOW_FROM, HELD, PageRequest, next_page},
         route::LeaderRoute,
         session::ClientSession,
         via_member::MemberRoute,
@@ -208,9 +208,11 @@ impl Gateway {
         }
         let later = || SubmitError::NotLeader { leader: None };
         let shared = self.local_member.shared();
-        let held_queries = shared.held_queries.get();
-        if let Some(held) = held_queries.and_then(|queries| queries.answer(query)) {
-            return self.hold(held).await.ok_or_else(later);
+        if let Some(query) = query.strip_prefix(&HELD) {
+            // A new member has no hook yet, and the client tries again.
+            let queries = shared.held_queries.get();
+            let held = queries.and_then(|queries| queries.answer(query));
+            return self.hold(held.ok_or_else(later)?).await.ok_or_else(later);
         }
         if !query.starts_with(&const { number(GLANCE) }.to_le_bytes()) {
             let mut read = pin!(ClientSession::read(shared));

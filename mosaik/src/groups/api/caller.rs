@@ -21,7 +21,7 @@ use mosaik_base::{
 use mosaik_groups::{
     client::{
         local_group::LocalGroup,
-        pages::MAX_WAIT,
+        pages::{HELD, MAX_WAIT},
         pending_command::{PendingCommand, check_len},
         session::ClientSession,
         with_cursor,
@@ -298,6 +298,7 @@ impl Caller {
     pub(crate) async fn held_query(&self, query: Bytes) -> Result<Bytes, GroupError> {
         let began = rt::now();
         let limit = self.timeout.saturating_add(MAX_WAIT);
+        let query = Bytes::from([&HELD[..], &query[..]].concat());
         match rt::timeout(limit, ClientSession::query(&self.shared, &query)).await {
             Ok(answer) => self.bytes_of(answer?),
             Err(_) => Err(unanswered(&self.shared, began)),
