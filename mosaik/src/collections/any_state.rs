@@ -5,11 +5,12 @@
 
 use std::{any::Any, sync::Arc};
 
-use mosaik_base::wire::Rules;
+use mosaik_base::{error_text::ErrorText, wire::Rules};
 
 use super::state::{
     State,
     changes::{AnyChanges, Changes},
+    leased::{Ending, LeaseId, LeasedKeys},
     pager::{PageError, Pager},
     rows::{Found, Row, Rows, Written},
     stamp::{Stamp, Stamps},
@@ -33,6 +34,20 @@ pub trait AnyState: Any + Send + Sync {
     fn expire(&mut self, stamps: &mut Stamps, changes: &mut dyn Any) -> usize;
     /// See [`State::expiry`].
     fn expiry(&self) -> Expiry;
+    /// See [`State::leased_count`].
+    fn leased_count(&self, lease: LeaseId) -> usize;
+    /// See [`State::remove_leased`].
+    fn remove_leased(
+        &mut self,
+        lease: LeaseId,
+        ending: Ending,
+        stamps: &mut Stamps,
+        changes: &mut dyn Any,
+    );
+    /// See [`State::leased_keys`].
+    fn leased_keys(&self, rules: &Rules) -> LeasedKeys;
+    /// See [`State::attach`].
+    fn attach(&mut self, lease: LeaseId, key: &[u8]) -> Result<(), ErrorText>;
     /// See [`State::item_count`].
     fn item_count(&self) -> usize;
     /// See [`State::is_filled`].
@@ -80,6 +95,28 @@ impl<S: State> AnyState for S {
 
     fn expiry(&self) -> Expiry {
         State::expiry(self)
+    }
+
+    fn leased_count(&self, lease: LeaseId) -> usize {
+        State::leased_count(self, lease)
+    }
+
+    fn remove_leased(
+        &mut self,
+        lease: LeaseId,
+        ending: Ending,
+        stamps: &mut Stamps,
+        changes: &mut dyn Any,
+    ) {
+        State::remove_leased(self, lease, ending, &mut Changes::of(changes).edit(stamps));
+    }
+
+    fn leased_keys(&self, rules: &Rules) -> LeasedKeys {
+        State::leased_keys(self, rules)
+    }
+
+    fn attach(&mut self, lease: LeaseId, key: &[u8]) -> Result<(), ErrorText> {
+        State::attach(self, lease, key)
     }
 
     fn item_count(&self) -> usize {

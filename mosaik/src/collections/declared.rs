@@ -104,9 +104,7 @@ pub(super) fn enter<L: Layout>(
     };
     let store = store_of(&group);
     serve_clients(&store, Replica::<L>::program);
-    if writer {
-        ttl_task::start(&store);
-    }
+    ttl_task::start(&store);
     store
 }
 

@@ -2,14 +2,21 @@
 
 use std::{
     fmt,
+    hash::{DefaultHasher, Hash, Hasher as _},
     marker::PhantomData,
     sync::{Arc, Mutex},
 };
 
+use futures::future::BoxFuture;
+use mosaik_base::rt;
+
 use super::{
+    contention::Attempts,
+    lease::{Lease, calls},
     state::{
         State,
-        exchange::{ExchangeStep, Exchanged, reconcile},
+        exchange::{self, ExchangeStep, Exchanged, reconcile},
+        shared::Stamped,
         stamp::{Mark, Origin},
     },
     store::Store,
@@ -76,6 +83,29 @@ impl<S: State> Handle<S, S::Change> {
         let finish = move |bytes: &[u8]| answer(decode_all(bytes)?).ok_or_else(mismatched_result);
         self.store.group().call_if(self.write, write, &may, finish)
     }
+
+    /// Submits the insert of one key under a lease, and returns whether the key was absent. A write that `claims` leaves
+    /// a present key alone.
+    pub(super) fn insert_leased(
+        &self,
+        lease: &Lease,
+        write: &S::Write,
+        claims: bool,
+    ) -> BoxFuture<'static, Result<bool, GroupError>> {
+        let caller = self.store.group().caller();
+        let command = caller.encode_call(self.write, write).and_then(|command| {
+            check_item_size::<S>(write, command.len() - size_of::<u64>())?;
+            Ok(command)
+        });
+        calls::insert(caller, command, lease.id(), claims)
+    }
+
+    /// Identifies a key of this collection among the updates that wait for their turn.
+    pub(super) fn footprint(&self, key: &impl Hash) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        (self.write, key).hash(&mut hasher);
+        hasher.finish()
+    }
 }
 
 impl<S: State> Handle<S, S::Change> {
@@ -109,11 +139,13 @@ impl<S: State> Handle<S, S::Change> {
         }
     }
 
-    /// Replaces a value with the result of `update`. `exchange` submits one attempt with the
-    /// expected mark and the new value. Retries if another writer changed the value first.
+    /// Replaces the value that `find` returns with the result of `update`. `exchange` submits one attempt with the
+    /// expected mark and the new value. Retries if another writer changed the value first, in turn with this node's other
+    /// updates that have the same `footprint`.
     pub(super) async fn update_value<V, E>(
         &self,
-        (mut seen, mut new): (Option<Mark>, Option<V>),
+        footprint: u64,
+        find: impl Fn(&S) -> Option<Stamped<V>>,
         mut update: impl FnMut(Option<&V>) -> Option<V>,
         exchange: impl Fn(Option<Mark>, &Option<V>) -> E,
     ) -> Result<Option<V>, GroupError>
@@ -121,13 +153,30 @@ impl<S: State> Handle<S, S::Change> {
         V: Send + 'static,
         E: Future<Output = Result<Exchanged<V>, GroupError>>,
     {
+        let mut attempts = Attempts::new(&self.store.published().contention, footprint);
+        // The value that has made the last attempt fail.
+        let mut lost_to: Option<Option<(Mark, V)>> = None;
         loop {
-            match exchange(seen, &new).await {
-                Ok(Ok(_)) => return Ok(new),
-                Ok(Err(actual)) => {
-                    seen = actual.as_ref().map(|(mark, _)| *mark);
-                    new = update(actual.as_ref().map(|(_, value)| value));
+            let deadline = self.store.group().deadline(rt::now());
+            let has_waited = attempts.begin(deadline).await;
+            let (seen, new) = match lost_to.take() {
+                Some(actual) if !has_waited => {
+                    let seen = actual.as_ref().map(|(mark, _)| *mark);
+                    (seen, update(actual.as_ref().map(|(_, value)| value)))
                 }
+                _ => self.read_with_origin(|state, origin| {
+                    let value = find(state);
+                    (
+                        exchange::mark(value.as_ref(), origin),
+                        update(value.as_deref()),
+                    )
+                }),
+            };
+            let exchanged = exchange(seen, &new).await;
+            attempts.end(matches!(exchanged, Ok(Err(_))));
+            match exchanged {
+                Ok(Ok(_)) => return Ok(new),
+                Ok(Err(actual)) => lost_to = Some(actual),
                 Err(error) => {
                     let reconcile = move |exchanged: Exchanged<V>| match exchanged {
                         Ok(_) => Ok(new),

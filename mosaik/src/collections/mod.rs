@@ -17,6 +17,8 @@
 //! | [`Counter`] | `AtomicI64` | a number that is added to |
 //! | [`Lock`] | `Mutex` | one holder at a time, for as long as its lease lasts |
 //!
+//! A [`Lease`] ties keys of maps and sets to the life of a process.
+//!
 //! # Examples
 //!
 //! Nodes that open a collection under the same name share its contents. To change several
@@ -65,6 +67,8 @@ mod feed;
 #[path = "../../harnesses/formats/lists/collections.rs"]
 mod formats;
 mod handle;
+pub(crate) mod lease;
+mod local_time;
 mod lock;
 mod map;
 mod once;
@@ -99,6 +103,7 @@ pub use declared::{
     DeclaredCollections, DeclaredStore, Entered, ListedStore, Replicated, builder_of_one,
     listing_of, transaction_of, views_of,
 };
+pub use lease::Lease;
 pub use lock::{Lock, LockChange, LockGuard, LockHolder, LockReader, LockView, LockWriter};
 pub use map::{
     Map, MapChange, MapReader, MapView, MapWriter, SortedMap, SortedMapRange, SortedMapReader,
@@ -119,6 +124,6 @@ pub use vec::{Vec, VecChange, VecReader, VecView, VecWriter};
 pub use watch::{Change, Watch, prefix};
 pub use {
     queue::state::{End, Limit},
-    state::{Key, Value},
+    state::{Key, Value, leased::LeaseId},
     vec::state::OutOfBounds,
 };

@@ -9,25 +9,32 @@ use mosaik_base::{
     compact::Opaque,
     error_text::{ErrorText, error_text},
     schema::Schema,
-    wire::{self, Window},
+    wire::{self, Rules, Window},
 };
 use mosaik_net::declare::SchemaSource;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::{
+    lease::{
+        annex,
+        commands::{self, Acquisition},
+    },
+    lock::state::LockWrite,
     paging::{self, PAGE, PageError},
     published::Published,
     reading::{MAX_READINGS, ProgramOf, READ, Request, Response, Selection},
     slots::{Contents, Slots, Transaction},
     state::{
         State,
+        leased::{LeaseWrite, Leased, Mode, Standing, Terms},
         stamp::{Origin, Stamps},
+        ttl::EXPIRE,
     },
     store_state::{DecodedPart, States},
 };
 use crate::groups::{
-    Application, AskError, ConversionCursor, Ctx, Cursor, Here, Interface, Program, Rebase, Reply,
-    Role, TRANSACTION, Unencodable, Unknown, number,
+    Application, AskError, ConversionCursor, Ctx, Cursor, Here, Interface, LEASE, LEASED, Program,
+    Rebase, Reply, Role, TRANSACTION, Unencodable, Unknown, layer::refuse, number,
 };
 
 /// Describes the collections of a store.
@@ -42,13 +49,13 @@ pub(crate) trait Layout: Send + Sync + 'static {
     fn schema() -> SchemaSource;
 }
 
-/// The name of the command that only advances time, which removes expired values and leases.
-pub(super) const EXPIRE: &str = "expire";
 /// The name of the command that writes to the only collection of a store.
 pub(super) const WRITE: &str = "write";
 
 const TRANSACTION_NUMBER: u64 = number(TRANSACTION);
 const EXPIRE_NUMBER: u64 = number(EXPIRE);
+const LEASE_NUMBER: u64 = number(LEASE);
+const LEASED_NUMBER: u64 = number(LEASED);
 
 /// A store of one collection.
 #[derive(Debug)]
@@ -84,6 +91,8 @@ impl<L: Layout> Replica<L> {
 pub(crate) enum Operation<T: States> {
     /// A write to one collection.
     Write(T::Write),
+    /// An insert under a lease, with the index of its collection.
+    Insert(usize, T::Write, Terms),
     Store(StoreOperation),
 }
 
@@ -92,6 +101,8 @@ pub(crate) enum StoreOperation {
     Transaction(Transaction),
     /// Only advances time, to trigger expiry.
     Expire,
+    Lease(LeaseWrite),
+    Acquire(Acquisition),
 }
 
 impl StoreOperation {
@@ -103,6 +114,8 @@ impl StoreOperation {
                 slots.is_dirty = true;
                 reply.put(&(expired as u64))
             }
+            Self::Lease(write) => reply.put(&commands::write(slots, write)),
+            Self::Acquire(acquisition) => reply.put(&commands::acquire(slots, acquisition)),
         }
     }
 
@@ -116,6 +129,10 @@ impl StoreOperation {
         if number == EXPIRE_NUMBER {
             return Ok((Self::Expire, bytes));
         }
+        if number == LEASE_NUMBER {
+            let (write, rest) = Unknown::arguments(bytes)?;
+            return Ok((Self::Lease(write), rest));
+        }
         let ((origin, count), mut rest) = Unknown::arguments::<(Origin, u32)>(bytes)?;
         let mut parts = Vec::new();
         for _ in 0..count {
@@ -126,6 +143,35 @@ impl StoreOperation {
             rest = behind;
         }
         Ok((Self::Transaction(Transaction { origin, parts }), rest))
+    }
+}
+
+/// The terms of a `leased` command, the operation if they ask for a lock, and the bytes after the command.
+type DecodedTerms<'a> = (Terms, Option<StoreOperation>, &'a [u8]);
+
+/// Decodes the rest of a `leased` command for the collection at `index`. Its write takes the first `len` of the bytes.
+fn decode_terms(index: usize, bytes: &[u8], len: usize) -> Result<DecodedTerms<'_>, Unknown> {
+    let (write, rest) = bytes.split_at(len);
+    let (terms, rest) = Unknown::arguments::<Terms>(rest)?;
+    if matches!(terms.mode, Mode::Insert | Mode::Claim) {
+        return Ok((terms, None, rest));
+    }
+    let LockWrite::Acquire { peer, lease } = Unknown::all_arguments::<LockWrite>(write)? else {
+        return Err(Unknown::method(LEASED_NUMBER));
+    };
+    let acquisition = Acquisition {
+        lock: index,
+        peer,
+        millis: lease,
+        terms,
+    };
+    Ok((terms, Some(StoreOperation::Acquire(acquisition)), rest))
+}
+
+/// Keeps a write under a lease out of a retired collection. The leader's own check sees only the outer command.
+fn refuse_if_retired(write: &str, retired: &[&str]) {
+    if retired.contains(&write) {
+        refuse(format!("the collection of `{write}` is retired"));
     }
 }
 
@@ -185,9 +231,12 @@ fn read(look: Look<'_>, program: ProgramOf, request: Request) -> Result<Response
         return Ok(Response::Lost);
     };
     let selection = opening.key.map_or(Selection::All, Selection::Key);
-    let opened = published
-        .readings
-        .open(feed.state(), &selection, &types.rules, MAX_READINGS);
+    let opened = published.readings.open(
+        published.unexpired(feed.state()),
+        &selection,
+        &types.rules,
+        MAX_READINGS,
+    );
     Ok(Response::of(opened, Response::crowded()))
 }
 
@@ -209,6 +258,7 @@ fn page(
     Ok(match (published.readings.types(program), state) {
         (Err(why), _) => paging::Response::Error(PageError::Failed(why)),
         (Ok(types), Some(state)) if types.id == request.schema => {
+            let state = published.unexpired(state);
             request.wanted.answer(&*state, origin, &types.rules)
         }
         (Ok(_), _) => paging::Response::OtherTypes,
@@ -230,6 +280,8 @@ type AnyTransaction<L> = (
 fn describe_store(interface: &mut Interface) {
     interface.compound(TRANSACTION, convert_transaction);
     interface.command::<(), u64>(EXPIRE);
+    interface.command::<LeaseWrite, Vec<Standing>>(LEASE);
+    interface.command::<Terms, Leased>(LEASED);
 }
 
 /// Reads an encoded [`Image`] item by item.
@@ -298,7 +350,14 @@ impl<L: Layout> Application for Replica<L> {
         Operation::Store(StoreOperation::Transaction(transaction)) => {
             transaction.parts.iter().for_each(|(_, part)| part.probe());
         }
-        Operation::Store(StoreOperation::Expire) => {}
+        Operation::Insert(index, write, _) => {
+            refuse_if_retired(L::WRITES[*index], L::RETIRED);
+            L::States::probe(write);
+        }
+        Operation::Store(StoreOperation::Acquire(acquisition)) => {
+            refuse_if_retired(L::WRITES[acquisition.lock], L::RETIRED);
+        }
+        Operation::Store(StoreOperation::Expire | StoreOperation::Lease(_)) => {}
     });
 
     const STEADY_TIME: bool = true;
@@ -321,14 +380,25 @@ impl<L: Layout> Application for Replica<L> {
 
     fn decode(bytes: &[u8]) -> Result<(Self::Operation, &[u8]), Unknown> {
         let (number, arguments) = Unknown::number(bytes)?;
-        if matches!(number, TRANSACTION_NUMBER | EXPIRE_NUMBER) {
+        if matches!(number, TRANSACTION_NUMBER | EXPIRE_NUMBER | LEASE_NUMBER) {
             let (operation, rest) =
                 StoreOperation::decode(number, arguments, L::WRITES, L::States::decode_part)?;
             return Ok((Operation::Store(operation), rest));
         }
+        let is_leased = number == LEASED_NUMBER;
+        let (number, arguments) = match is_leased {
+            true => Unknown::number(arguments)?,
+            false => (number, arguments),
+        };
         let index = written_by(number, L::WRITES)?;
         let (write, rest) = L::States::decode_write(index, arguments)?;
-        Ok((Operation::Write(write), rest))
+        if !is_leased {
+            return Ok((Operation::Write(write), rest));
+        }
+        match decode_terms(index, arguments, arguments.len() - rest.len())? {
+            (_, Some(acquisition), rest) => Ok((Operation::Store(acquisition), rest)),
+            (terms, None, rest) => Ok((Operation::Insert(index, write, terms), rest)),
+        }
     }
 
     fn run(
@@ -338,11 +408,20 @@ impl<L: Layout> Application for Replica<L> {
         reply: &mut Reply,
     ) -> Result<(), Unencodable> {
         let slots = &mut *self.slots;
-        let expired = slots.begin(ctx);
-        match operation {
+        let expired = slots.begin(ctx) + commands::begin(slots);
+        let result = match operation {
             Operation::Write(write) => L::States::write(write, 0, slots, reply),
+            Operation::Insert(_, write, terms) => {
+                let leased = match commands::insertion(slots, terms) {
+                    Some(insertion) => L::States::insert_leased(write, 0, slots, insertion),
+                    None => Leased::Ended,
+                };
+                reply.put(&leased)
+            }
             Operation::Store(operation) => operation.run(expired, slots, reply),
-        }
+        };
+        commands::pass_locks(slots);
+        result
     }
 
     fn ask(here: &Here<'_, Self>, query: &[u8], reply: &mut Reply) -> Result<(), AskError> {
@@ -379,12 +458,21 @@ impl<L: Layout> Application for Replica<L> {
         store.slots.filled()
     }
 
+    fn encode_leases(store: &Self, rules: &Rules) -> Result<Vec<u8>, ErrorText> {
+        annex::encode(&store.slots, rules)
+    }
+
+    fn load_leases(store: &mut Self, leases: &[u8]) -> Result<(), ErrorText> {
+        annex::load(&mut store.slots, leases)
+    }
+
     fn succeed(&mut self, before: &mut Self) {
         self.slots.succeed(&before.slots);
     }
 
     fn imported(&mut self, epoch: [u8; 16], index: u64) {
         self.slots.set_origin(Origin::imported(epoch, index));
+        commands::imported(&mut self.slots);
     }
 
     fn has_news(&self) -> bool {
@@ -404,7 +492,7 @@ impl<T: States> Image<T> {
     fn new(stamps: Stamps, typed: T) -> Self {
         let mut states = Vec::new();
         typed.erase(&mut states);
-        Self(Contents { stamps, states }, PhantomData)
+        Self(Contents::new(stamps, states), PhantomData)
     }
 }
 

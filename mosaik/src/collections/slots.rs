@@ -10,7 +10,8 @@ use mosaik_base::compact::Opaque;
 use super::{
     any_state::{AnyState, SharedState},
     double_buffer::DoubleBuffer,
-    published::{Published, PublishedState, StoreSnapshot},
+    lease::table::Leases,
+    published::Published,
     state::{
         changes::AnyChanges,
         stamp::{Moment, Origin, Stamps},
@@ -27,6 +28,9 @@ const ASSUMED_LEASE: u64 = 60_000;
 pub struct Slots {
     slots: Vec<Slot>,
     pub(super) stamps: Stamps,
+    pub(super) leases: Leases,
+    /// Whether the standing of a lease may have changed since the last publication.
+    pub(super) has_lease_news: bool,
     pub(super) published: Arc<Published>,
     /// Whether the state may have changed since it was last published.
     pub(super) is_dirty: bool,
@@ -68,13 +72,21 @@ pub trait AnyPart: Send {
 }
 
 impl Slots {
-    pub(super) fn holding(Contents { stamps, states }: Contents) -> Opaque<Self> {
+    pub(super) fn holding(
+        Contents {
+            stamps,
+            leases,
+            states,
+        }: Contents,
+    ) -> Opaque<Self> {
         let empty = states.iter().map(|state| state.empty()).collect();
         Opaque::new(Self {
             slots: states.into_iter().map(Slot::new).collect(),
             saturates: false,
             version: 0,
             stamps,
+            leases,
+            has_lease_news: true,
             published: Arc::new(Published::new(empty)),
             is_dirty: true,
         })
@@ -84,8 +96,18 @@ impl Slots {
     pub(super) fn contents(&self) -> Contents {
         Contents {
             stamps: self.stamps.clone(),
+            leases: self.leases.clone(),
             states: self.slots.iter().map(|slot| slot.state.share()).collect(),
         }
+    }
+
+    /// The number of collections.
+    pub(super) fn count(&self) -> usize {
+        self.slots.len()
+    }
+
+    pub(super) fn state(&self, index: usize) -> &dyn AnyState {
+        self.slots[index].state.get()
     }
 
     /// The indices of the collections that hold a value.
@@ -106,7 +128,7 @@ impl Slots {
         self.is_dirty = true;
     }
 
-    /// Starts a command and removes expired values and leases. Returns the number removed.
+    /// Starts a command and removes the values and the holders that are past their own deadlines. Returns the number removed.
     pub(super) fn begin(&mut self, ctx: &Ctx) -> usize {
         if self.stamps.origin().epoch() != ctx.charter_id() {
             self.set_origin(Origin::of(ctx.charter_id()));
@@ -167,11 +189,11 @@ impl Slots {
         }
         let before = self.published.load_full();
         let states = self.slots.iter_mut().zip(&before.states);
-        self.published.store(StoreSnapshot {
-            version: at.after,
-            origin: self.stamps.origin(),
-            states: states.map(|(slot, before)| slot.publish(before)).collect(),
-        });
+        let states = states.map(|(slot, before)| slot.publish(before)).collect();
+        self.published.store(at.after, &self.stamps, states);
+        if mem::take(&mut self.has_lease_news) {
+            self.published.leases.send_replace(self.leases.clone());
+        }
         // Feeds are updated second, so a consumer that receives a change also finds it in the
         // state.
         for (slot, feed) in self.slots.iter_mut().zip(&self.published.feeds) {
@@ -182,7 +204,9 @@ impl Slots {
         }
         let expiries = self.slots.iter().map(|slot| slot.state.get().expiry());
         let expiry = expiries.fold(Expiry::default(), Expiry::or);
-        self.published.notify(expiry, self.stamps.now());
+        let now = self.stamps.now();
+        self.published
+            .notify(expiry.with_recording(now, self.leases.next_command()), now);
         drop(before);
         self.published.readings.expire();
         for slot in &mut self.slots {
@@ -210,7 +234,7 @@ impl Slot {
     }
 
     /// Returns the state for the next snapshot. An unchanged collection reuses `before`.
-    fn publish(&mut self, before: &PublishedState) -> PublishedState {
+    fn publish(&mut self, before: &SharedState) -> SharedState {
         if mem::replace(&mut self.is_published, true) {
             return before.clone();
         }
@@ -222,16 +246,27 @@ impl Slot {
 /// The replicated part of a replica.
 pub(super) struct Contents {
     pub(super) stamps: Stamps,
+    /// Not encoded with the rest, but in the annex.
+    pub(super) leases: Leases,
     pub(super) states: Vec<SharedState>,
 }
 
 impl Contents {
+    /// Contents without leases.
+    pub(super) fn new(stamps: Stamps, states: Vec<SharedState>) -> Self {
+        Self {
+            stamps,
+            leases: Leases::default(),
+            states,
+        }
+    }
+
     /// Whether the stamp counter can have issued all stamps in the states.
     pub(super) fn fit(&self) -> bool {
         self.states.iter().all(|state| state.fits(&self.stamps))
     }
 
-    /// Makes the leases independent of the group's `uptime`.
+    /// Makes the holders from before format level 6 independent of the group's `uptime`.
     pub(super) fn export(&mut self, uptime: u64) {
         if self.first_lease_end().is_some() {
             self.move_leases(&|end| end.saturating_sub(uptime));

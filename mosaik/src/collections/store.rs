@@ -1,17 +1,22 @@
 //! The operations that all handles of a store share.
 
-use std::{fmt, pin::pin, sync::Arc};
+use std::{fmt, pin::pin, sync::Arc, time::Duration};
 
+use futures::future::BoxFuture;
 use mosaik_base::{
     compact::Opaque,
     id::{GroupId, PeerId},
     wire::Rules,
 };
 
-use super::published::{Published, StoreSnapshot};
+use super::{
+    lease::{Lease, Leasing},
+    published::{Published, StoreSnapshot},
+    state::ttl::EXPIRE,
+};
 use crate::groups::{
     Events, Group, GroupError, GroupExplanation, Member, Preference, RecoverError, TransferError,
-    Version, When,
+    Unavailable, Version, When, number,
 };
 
 /// A handle to a store as a whole. Every handle of a collection, or of a struct of collections,
@@ -134,6 +139,35 @@ impl Store {
         async move { group.read(|()| ()).await }
     }
 
+    /// Opens a [`Lease`], which renews itself until you drop it. Keys that you insert with it vanish if this node
+    /// has not reached the store for `duration`.
+    ///
+    /// Choose several seconds, so that a renewal can outlast an election. `Ok` means that the store has committed the
+    /// lease, and that about two thirds of its duration are left.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`GroupError::Unavailable`] if there is no leader. Once the request is sent, this method waits for its
+    /// outcome without a deadline, so it never returns [`GroupError::Timeout`]. It returns [`GroupError::Busy`] if the
+    /// store responds more slowly than the lease lasts, or has about a million open leases.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. If the store still grants the lease, the lease is revoked again.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(online: mosaik::collections::SetWriter<String>) -> anyhow::Result<()> {
+    /// let lease = online.lease(std::time::Duration::from_secs(5)).await?;
+    /// online.insert_with(&lease, "pricer-1".into()).await?;
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias = "grant")]
+    pub fn lease(&self, duration: Duration) -> BoxFuture<'static, Result<Lease, GroupError>> {
+        self.leasing().lease(duration)
+    }
+
     /// Abandons a lost quorum. Read the warning on [`Group::recover`] first.
     ///
     /// # Errors
@@ -172,6 +206,39 @@ impl Store {
         if !self.is_loaded() {
             // This happens once, and the box keeps the future of each write small.
             Box::pin(self.refresh()).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn leasing(&self) -> Leasing {
+        let replica = self.published.leases.subscribe();
+        Leasing::local(self.group.caller(), replica, self.published.keeper.clone())
+    }
+
+    /// Sends a command that only advances the store's time. Returns the number of values and leases that have expired.
+    pub(super) async fn expire(&self) -> Result<u64, GroupError> {
+        self.group().call_encoded::<u64>(number(EXPIRE), &[]).await
+    }
+
+    /// Like `refresh`, and also has the store remove the keys whose deadline has passed.
+    pub(super) async fn refresh_and_expire(&self) -> Result<(), GroupError> {
+        self.refresh().await?;
+        let Some(now) = self.published.time_of(&self.published.load()) else {
+            return Ok(());
+        };
+        while self.published.load().has_expired(now) {
+            match self.expire().await {
+                // The group's time is behind this node's estimate, and it decides.
+                Ok(0) => break,
+                Ok(_) => {}
+                // The caller has written nothing, so it has no outcome to wait for.
+                Err(GroupError::Timeout(_)) => {
+                    return Err(GroupError::Unavailable(Unavailable::NoLeader {
+                        cause: None,
+                    }));
+                }
+                Err(error) => return Err(error),
+            }
         }
         Ok(())
     }
@@ -218,11 +285,11 @@ impl Store {
         })
     }
 
-    /// Borrows the published snapshot, without waiting. Panics unless the store is loaded.
+    /// Borrows the published snapshot without its expired keys, and never waits. Panics unless the store is loaded.
     #[track_caller]
     pub(super) fn snapshot(&self) -> arc_swap::Guard<Arc<StoreSnapshot>> {
         crate::groups::assert_loaded(self.group.joined());
-        self.published.load()
+        self.published.load_unexpired()
     }
 
     pub(super) fn group(&self) -> &Group<()> {

@@ -12,7 +12,11 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{
     any_state::{SharedState, typed, typed_mut},
     slots::{AnyPart, Slots},
-    state::{State, changes::Changes},
+    state::{
+        State,
+        changes::Changes,
+        leased::{Insertion, Leased},
+    },
 };
 use crate::groups::{Interface, Reply, Unencodable, Unknown};
 
@@ -60,6 +64,14 @@ pub trait States: Default + DeserializeOwned + Send + Sync + 'static {
         slots: &mut Slots,
         reply: &mut Reply,
     ) -> Result<(), Unencodable>;
+
+    /// Like `write`, for an [insert under a lease](State::insert_leased).
+    fn insert_leased(
+        write: Self::Write,
+        index: usize,
+        slots: &mut Slots,
+        insertion: Insertion,
+    ) -> Leased;
 
     /// Calls [`State::read_back`] for the state at `index`.
     ///
@@ -175,6 +187,10 @@ impl States for () {
         match write {}
     }
 
+    fn insert_leased(write: Never, _: usize, _: &mut Slots, _: Insertion) -> Leased {
+        match write {}
+    }
+
     fn read_back(_: usize, _: &mut Window<'_>) -> Result<(), ErrorText> {
         Ok(())
     }
@@ -232,6 +248,22 @@ impl<S: State, R: States> States for (S, R) {
         match write {
             Either::First(write) => reply.put(&apply::<S>(write, index, slots)),
             Either::Rest(write) => R::write(write, index + 1, slots, reply),
+        }
+    }
+
+    fn insert_leased(
+        write: Self::Write,
+        index: usize,
+        slots: &mut Slots,
+        insertion: Insertion,
+    ) -> Leased {
+        match write {
+            Either::First(write) => {
+                let (state, changes, stamps) = slots.edit(index);
+                let mut edit = Changes::of(changes).edit(stamps);
+                typed_mut::<S>(state).insert_leased(write, insertion, &mut edit)
+            }
+            Either::Rest(write) => R::insert_leased(write, index + 1, slots, insertion),
         }
     }
 

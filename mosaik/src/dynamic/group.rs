@@ -312,9 +312,9 @@ impl Group {
         self.schema.methods().filter(|method| self.offers(method))
     }
 
-    /// The schema of a store's transaction does not describe its bytes.
+    /// The schemas of a store's `transaction` and `leased` do not describe their bytes, and `lease` needs the ids that `leased` takes.
     fn offers(&self, method: &Method<'_>) -> bool {
-        method.name != "transaction" || !self.schema.is_store()
+        !matches!(method.name, "transaction" | "lease" | "leased") || !self.schema.is_store()
     }
 }
 

@@ -67,7 +67,7 @@
 //! | error | was it applied? | what to do |
 //! |---|---|---|
 //! | `Unavailable`, `Busy`, `Contended` | no | Retry after a pause if [`is_transient`](GroupError::is_transient) is true. Otherwise fix the cause, such as a missing ticket. |
-//! | `Unsupported`, `TooLarge`, `Panicked`, `UnknownKey`, `Refused` | no | Fix the cause that the error names. |
+//! | `Unsupported`, `TooLarge`, `Panicked`, `UnknownKey`, `LeaseEnded`, `LeaseFull`, `Refused` | no | Fix the cause that the error names. |
 //! | `KeyReused` | an earlier call was | Find out which request has used the idempotency key. |
 //! | `Timeout` | not known yet | Await [`Pending::outcome`]. |
 //! | `SessionExpired` | unknown | Check the state before you send it again. |
@@ -179,7 +179,9 @@ pub(crate) use mosaik_groups::supervisor::node::{Config, Placement};
 pub(crate) use api::group_client::dynamic::{DynamicClient, DynamicFollower};
 pub(crate) use mosaik_groups::proto::cursor::TermStarts;
 pub(crate) use mosaik_groups::schema::methods::Method;
-pub(crate) use mosaik_groups::schema::{Cursor as ConversionCursor, GroupTypes, Role, TRANSACTION};
+pub(crate) use mosaik_groups::schema::{
+    Cursor as ConversionCursor, GroupTypes, LEASE, LEASED, Role, TRANSACTION,
+};
 pub(crate) use mosaik_groups::{machine::Program, schema::GroupSchema};
 
 /// Groups without a node, for tests.

@@ -167,13 +167,31 @@ impl Lab {
 
     /// Advances the clock, rounded up to a millisecond. Each timer fires at its due time, and values and leases expire.
     ///
-    /// `Duration::ZERO` fires the timers that are due already. The holder of a lock does not renew its lease meanwhile.
+    /// `Duration::ZERO` fires the timers that are due already. The holder of a lock or a lease does not renew it meanwhile.
     ///
     /// # Errors
     /// If a timer panics or loops, the clock stops at that timer.
     #[track_caller]
     pub fn advance(&self, by: Duration) -> Result<(), LabError> {
         let end = self.after(by);
+        loop {
+            // A store would take one long step for an outage, which hardly counts against its leases.
+            let stores = lock(&self.stores);
+            let recording = stores
+                .values()
+                .filter_map(collections::solo::next_recording)
+                .min();
+            drop(stores);
+            let step = recording.map_or(end, |recording| recording.min(end));
+            self.advance_to(step)?;
+            if step == end {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Fires the timers up to `end`, and then lets the stores see that time.
+    fn advance_to(&self, end: u64) -> Result<(), LabError> {
         let groups = self.groups.all();
         let next = || {
             let timers = groups

@@ -7,6 +7,7 @@ use mosaik_base::fuzz::formats::{fingerprint, pin_layouts, pin_types};
 use super::{
     cell::state::CellState,
     counter::state::CounterState,
+    lease::annex::Saved,
     lock::state::LockState,
     map::state::{MapState, SortedMapState},
     once::state::OnceState,
@@ -15,7 +16,10 @@ use super::{
     reading::{Request, Response},
     replica::Image,
     set::state::SetState,
-    state::State,
+    state::{
+        State,
+        leased::{LeaseWrite, Leased, Standing, Terms},
+    },
     vec::state::VecState,
     watch,
 };
@@ -58,6 +62,11 @@ pin_types! {
     "collections/counter write": Write<CounterState>,
     "collections/counter result": Answer<CounterState>,
     "collections/counter reads": Reads<CounterState>,
+    "collections/leases in the annex": Saved,
+    "collections/lease write": LeaseWrite,
+    "collections/standing of a lease": Standing,
+    "collections/terms of a leased write": Terms,
+    "collections/result of a leased write": Leased,
     "collections/lock": LockState,
     "collections/lock write": Write<LockState>,
     "collections/lock result": Answer<LockState>,

@@ -234,7 +234,7 @@ impl<T: Value> CellWriter<T> {
     /// ```
     pub fn update<F>(
         &self,
-        mut update: F,
+        update: F,
     ) -> impl Future<Output = Result<Option<T>, GroupError>> + Send + use<T, F>
     where
         F: FnMut(Option<&T>) -> Option<T> + Send,
@@ -242,12 +242,13 @@ impl<T: Value> CellWriter<T> {
         let this = self.clone();
         async move {
             this.load().await?;
-            let first = this.0.0.read_with_origin(|cell, origin| {
-                let mark = exchange::mark(cell.get(), origin);
-                (mark, update(cell.get().map(Stamped::value)))
-            });
+            let footprint = this.0.0.footprint(&());
+            let find = |cell: &CellState<T>| cell.get().cloned();
             let exchange = |seen, new: &_| this.exchange(seen, new);
-            this.0.0.update_value(first, update, exchange).await
+            this.0
+                .0
+                .update_value(footprint, find, update, exchange)
+                .await
         }
     }
 

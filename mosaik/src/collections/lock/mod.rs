@@ -1,8 +1,8 @@
 //! The replicated lock.
 
-mod acquire;
+pub(crate) mod acquire;
 mod guard;
-mod hold;
+pub(crate) mod hold;
 pub(crate) mod state;
 pub(crate) mod transaction;
 
@@ -10,7 +10,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt as _, future::BoxFuture};
 use mosaik_base::id::PeerId;
-use tokio::sync::oneshot;
+use serde::Deserialize;
 
 pub use self::guard::LockGuard;
 use super::{
@@ -18,7 +18,7 @@ use super::{
     handle::{Handle, collection},
 };
 use crate::groups::GroupError;
-use state::{Holder, LockState, LockWrite};
+use state::{Holder, LockState, LockWrite, LockWrote};
 use transaction::LockTransaction;
 
 /// A replicated lock with one holder at a time across all nodes, similar to
@@ -45,12 +45,12 @@ use transaction::LockTransaction;
 ///   However, a machine does not count the time during which it is suspended. Founding the group
 ///   again or revoking the lock does not wait for the holder either.
 ///
-/// Time without a leader does not count against a lease, because the holder cannot renew it then.
+/// An outage of the store hardly counts against a [lease](super::Lease), because the holder cannot renew it then.
 /// Choose a lease of at least several seconds. The lease is renewed after each third of its
 /// duration, and must outlast any delay of that command.
 ///
-/// The lock is not fair: waiters are not queued, and the first request to find the lock free
-/// acquires it.
+/// The lock is fair: waiters get it in the order in which the store has received their requests. A
+/// waiter whose node dies leaves the queue within five seconds, however many die together.
 ///
 /// # Example
 /// ```no_run
@@ -86,7 +86,7 @@ pub struct LockReader(Handle<LockState, state::LockChange>);
 pub struct LockView(Arc<LockState>);
 
 /// The holder of a [`Lock`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct LockHolder {
     /// The node that acquired the lock.
@@ -161,7 +161,7 @@ impl LockView {
 }
 
 impl LockWriter {
-    /// Waits until the lock is free and acquires it.
+    /// Joins the lock's queue, and waits until all earlier callers have had their turn.
     ///
     /// `Ok` means that the store has committed this node as the holder. The guard renews the lease
     /// in the background, but if the node is cut off for longer than `lease`, the lock becomes
@@ -171,7 +171,8 @@ impl LockWriter {
     /// This method waits without a deadline, both for other holders and for a command in flight.
     /// On return, two thirds of the lease are left, even after a long wait such as for the store to
     /// be founded. Less is left only if every response of the group takes more than a third of the
-    /// lease.
+    /// lease. If this node is cut off for some seconds while it waits, it loses its place, and joins the
+    /// queue again at the end.
     ///
     /// # Errors
     ///
@@ -181,8 +182,8 @@ impl LockWriter {
     ///
     /// # Cancel safety
     ///
-    /// This method is cancel safe. If a command in flight still acquires the lock, the lock is
-    /// released again.
+    /// This method is cancel safe. Dropping the future leaves the queue, and releases the lock if it
+    /// has just been granted.
     ///
     /// # Examples
     ///
@@ -197,25 +198,10 @@ impl LockWriter {
     /// # Ok(()) }
     /// ```
     pub fn acquire(&self, lease: Duration) -> BoxFuture<'static, Result<LockGuard, GroupError>> {
-        let this = self.clone();
-        let acquire = async move {
-            loop {
-                match this.attempt(lease).await? {
-                    Ok(guard) => return Ok(guard),
-                    Err(other) => {
-                        this.0
-                            .0
-                            .store()
-                            .until(|| this.is_free_of(other.token))
-                            .await?
-                    }
-                }
-            }
-        };
-        acquire.boxed()
+        acquire::acquire(self.leasing(), self.0.0.number(), lease).boxed()
     }
 
-    /// Like [`acquire`](Self::acquire), but does not wait for the lock to become free. The inner
+    /// Like [`acquire`](Self::acquire), but never joins the queue. The inner
     /// error is the current holder. This method still waits for the result of its command without a
     /// deadline.
     ///
@@ -242,12 +228,11 @@ impl LockWriter {
         &self,
         lease: Duration,
     ) -> BoxFuture<'static, Result<Result<LockGuard, LockHolder>, GroupError>> {
-        let this = self.clone();
-        async move { this.attempt(lease).await }.boxed()
+        acquire::try_acquire(self.leasing(), self.0.0.number(), lease).boxed()
     }
 
     /// Releases the lock on behalf of the holder with this token. Returns whether the lock was held
-    /// with the token.
+    /// with the token. The holder's lease ends too, and the next waiter gets the lock.
     ///
     /// An operator can use this when the holder is known to be gone permanently. A live holder sees
     /// the lock as [lost](LockGuard::lost) once its node applies the revocation.
@@ -258,31 +243,14 @@ impl LockWriter {
         &self,
         token: u64,
     ) -> impl Future<Output = Result<bool, GroupError>> + Send + use<> {
-        self.0
-            .0
-            .write(&LockWrite::Release { token }, guard::was_held)
+        self.0.0.write(&LockWrite::Release { token }, was_held)
     }
+}
 
-    /// Returns `Some` if the lock is not held with `token` in the local replica.
-    fn is_free_of(&self, token: u64) -> Option<()> {
-        let held = self.holder().map(|holder| holder.token);
-        (held != Some(token)).then_some(())
-    }
-
-    /// Makes one attempt in a separate task. If the caller stops waiting, an acquired lock is
-    /// released again.
-    async fn attempt(&self, lease: Duration) -> Result<Result<LockGuard, LockHolder>, GroupError> {
-        let (result_tx, attempted) = oneshot::channel();
-        let handle = self.0.0.clone();
-        let attempt = async move {
-            let attempted = acquire::acquire(&handle, lease).await;
-            // If the caller is gone, this drops the guard.
-            drop(result_tx.send(attempted));
-        };
-        self.0.0.store().group().tasks().spawn(attempt);
-        // The sender is dropped when the network shuts down.
-        attempted.await.unwrap_or(Err(GroupError::Closed {
-            may_be_applied: true,
-        }))
+/// Extracts from a write's result whether the lock was held with the write's token.
+pub(crate) fn was_held(answer: LockWrote) -> Option<bool> {
+    match answer {
+        LockWrote::Was(was_held) => Some(was_held),
+        LockWrote::Held(..) => None,
     }
 }

@@ -1,4 +1,7 @@
 //! The state machine of a lock.
+//!
+//! A holder's lease and the queue of waiters are in the store's table of leases. Before format level 6, a holder had its
+//! own end instead, which the writes `Acquire` and `Renew` set. Stored logs and snapshots still hold both.
 
 use mosaik_base::{id::PeerId, wire::Rules};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
@@ -7,12 +10,16 @@ use crate::collections::state::{
     State,
     changes::Edit,
     codec::InvalidSnapshot,
+    leased::Ending,
     rows::{Row, Rows, Verb, Written},
     stamp::{Stamp, Stamps},
     ttl::Expiry,
 };
 
-/// The replicated state of a lock: its holder and the end of the lease.
+/// The `until` of a holder that has no end of its own.
+const NO_END: u64 = u64::MAX;
+
+/// The replicated state of a lock: its holder and its last token.
 #[derive(Clone, Debug, Default)]
 pub struct LockState {
     holder: Option<Holder>,
@@ -28,7 +35,7 @@ pub struct Holder {
     pub(crate) peer: PeerId,
     /// The fencing token, which is greater than all earlier tokens.
     pub(crate) token: u64,
-    /// The end of the lease, in milliseconds of group uptime.
+    /// The holder's own end in milliseconds of group uptime, or [`NO_END`].
     pub(crate) until: u64,
 }
 
@@ -107,16 +114,52 @@ impl LockState {
         if let Some(holder) = self.holder {
             return LockWrote::Held(holder, false);
         }
+        let until = end_of(lease, edit.stamps);
+        LockWrote::Held(self.begin_hold(peer, until, edit), true)
+    }
+
+    /// Gives the free lock to a peer whose lease is in the store's table. Returns the token.
+    pub(crate) fn give_to(&mut self, peer: PeerId, edit: &mut Edit<'_, LockChange>) -> u64 {
+        debug_assert!(self.holder.is_none(), "a lock has one holder");
+        self.begin_hold(peer, NO_END, edit).token
+    }
+
+    /// Tells the feeds that the holder has renewed its lease in the store's table.
+    pub(crate) fn note_renewal(&mut self, edit: &mut Edit<'_, LockChange>) {
+        if let Some(holder) = self.holder {
+            self.put(Some(holder), LockChange::Renewed(holder), edit);
+        }
+    }
+
+    /// Frees the lock if it is held with this token, and returns whether it was.
+    pub(crate) fn take_from(
+        &mut self,
+        token: u64,
+        ending: Ending,
+        edit: &mut Edit<'_, LockChange>,
+    ) -> bool {
+        let Some(holder) = self.held_with(token) else {
+            return false;
+        };
+        let change = match ending {
+            Ending::Expired => LockChange::Expired(holder),
+            Ending::Revoked => LockChange::Released(holder),
+        };
+        self.put(None, change, edit);
+        true
+    }
+
+    fn begin_hold(&mut self, peer: PeerId, until: u64, edit: &mut Edit<'_, LockChange>) -> Holder {
         // A group that was founded again may have forgotten issued tokens, but the clock is ahead
         // of them.
         self.last = edit.stamps.now().clock.max(self.last.saturating_add(1));
         let holder = Holder {
             peer,
             token: self.last,
-            until: end_of(lease, edit.stamps),
+            until,
         };
         self.put(Some(holder), LockChange::Acquired(holder), edit);
-        LockWrote::Held(holder, true)
+        holder
     }
 
     fn held_with(&self, token: u64) -> Option<Holder> {
@@ -159,11 +202,7 @@ impl State for LockState {
                 LockWrote::Was(held.is_some())
             }
             LockWrite::Release { token } => {
-                let held = self.held_with(token);
-                if let Some(holder) = held {
-                    self.put(None, LockChange::Released(holder), edit);
-                }
-                LockWrote::Was(held.is_some())
+                LockWrote::Was(self.take_from(token, Ending::Revoked, edit))
             }
         }
     }
@@ -181,7 +220,10 @@ impl State for LockState {
     fn expiry(&self) -> Expiry {
         Expiry {
             clock: None,
-            uptime: self.holder.map(|holder| holder.until),
+            uptime: self
+                .holder
+                .map(|holder| holder.until)
+                .filter(|until| *until != NO_END),
         }
     }
 

@@ -15,13 +15,14 @@ use std::{
 use futures::{FutureExt as _, future::BoxFuture};
 
 use super::{
-    Builder, Key, Value,
+    Builder, Key, Lease, Value,
     handle::{Handle, collection},
     state::{
         exchange::{self, Exchanged},
         shared::Stamped,
         stamp::Mark,
         table::Span,
+        ttl::millis,
     },
 };
 use crate::groups::GroupError;
@@ -136,7 +137,7 @@ pub enum MapChange<K, V, W = MapView<K, V>> {
     },
     /// All keys were removed.
     Cleared,
-    /// A key was removed because its [time to live](MapWriter::insert_for) elapsed.
+    /// A key was removed because its [time to live](MapWriter::insert_for) or its [lease](Lease) ran out.
     Expired {
         /// The affected key.
         key: K,
@@ -187,7 +188,7 @@ collection!(
 
 /// Generates the methods that both kinds of map share.
 macro_rules! map {
-    ($Writer:ident, $Reader:ident, $View:ident) => {
+    ($Writer:ident, $Reader:ident, $View:ident, $State:ident) => {
         impl<K: Key, V: Value> $Reader<K, V> {
             /// Returns a clone of the value at a key, from this node's replica.
             ///
@@ -304,13 +305,13 @@ macro_rules! map {
 
             /// Inserts a value with a time to live and returns the key's previous value.
             ///
-            /// The entry lives for at least `time` by the group's clock. The store's next command
-            /// of any kind then removes it. If no command arrives, the leader sends one,
-            /// immediately if it is idle. One command removes at most 4,096 expired keys.
+            /// The entry lives for `time` by the group's clock. From then on, reads no longer show
+            /// it, even on a node that is cut off. To keep a key for as long as a process lives, use
+            /// [`insert_with`](Self::insert_with) instead, because a deadline also passes during an outage.
             ///
-            /// The entry can be read until it is removed. After the removal, a transaction that has
-            /// read the entry is not applied. Overwriting the key discards its time to live: the
-            /// new value has its own, or never expires.
+            /// The store's next command removes the entry, and feeds report it then. If no command
+            /// arrives, the leader sends one. One command removes at most 4,096 expired keys.
+            /// Overwriting the key discards its time to live: the new value has its own, or never expires.
             ///
             /// The group's clock starts at wall-clock time and advances with the monotonic clocks
             /// of the leaders. The clock ignores wall-clock jumps of more than 10 s, and keeps
@@ -354,6 +355,72 @@ macro_rules! map {
                 time: Duration,
             ) -> impl Future<Output = Result<Option<V>, GroupError>> + Send + use<K, V> {
                 self.old(&MapWrite::InsertFor(key, value, millis(time)))
+            }
+
+            /// Inserts a value that is removed when `lease` ends. Returns whether the key is new.
+            ///
+            /// A later write of the key detaches it from the lease, whoever makes that write. To leave another
+            /// node's entry alone, use [`claim`](Self::claim).
+            ///
+            /// `Ok` means that a majority of the voters has stored the write, and that reads on this node see it.
+            ///
+            /// # Errors
+            ///
+            /// Returns [`GroupError::LeaseEnded`] if the lease is over, and [`GroupError::LeaseFull`] if it covers 4,096 other
+            /// keys. Nothing was written then. Otherwise fails as [`insert`](Self::insert) does.
+            ///
+            /// # Cancel safety
+            ///
+            /// Dropping the future doesn't withdraw a write that was sent. It is applied at most once.
+            ///
+            /// # Examples
+            ///
+            /// ```no_run
+            /// # async fn run(nodes: mosaik::collections::MapWriter<String, String>) -> anyhow::Result<()> {
+            /// let lease = nodes.lease(std::time::Duration::from_secs(5)).await?;
+            /// nodes.insert_with(&lease, "pricer-1".into(), "10.0.0.7:9000".into()).await?;
+            /// # Ok(()) }
+            /// ```
+            pub fn insert_with(
+                &self,
+                lease: &Lease,
+                key: K,
+                value: V,
+            ) -> BoxFuture<'static, Result<bool, GroupError>> {
+                self.0.0.insert_leased(lease, &MapWrite::Insert(key, value), false)
+            }
+
+            /// Like [`insert_with`](Self::insert_with), but only if the key is absent.
+            ///
+            /// `Ok(true)` means that the store has committed the key under your lease. `Ok(false)` means that the
+            /// key is present, even if under the same lease, and that nothing was written.
+            ///
+            /// # Errors
+            ///
+            /// Returns [`GroupError::LeaseEnded`] if the lease is over, and [`GroupError::LeaseFull`] if it covers 4,096 other
+            /// keys. Nothing was written then. Otherwise fails as [`insert`](Self::insert) does.
+            ///
+            /// # Cancel safety
+            ///
+            /// Dropping the future doesn't withdraw a write that was sent. It is applied at most once.
+            ///
+            /// # Examples
+            ///
+            /// ```no_run
+            /// # async fn run(owners: mosaik::collections::MapWriter<u32, String>) -> anyhow::Result<()> {
+            /// let lease = owners.lease(std::time::Duration::from_secs(5)).await?;
+            /// if owners.claim(&lease, 7, "pricer-1".into()).await? {
+            ///     println!("shard 7 is ours until the lease is at risk");
+            /// }
+            /// # Ok(()) }
+            /// ```
+            pub fn claim(
+                &self,
+                lease: &Lease,
+                key: K,
+                value: V,
+            ) -> BoxFuture<'static, Result<bool, GroupError>> {
+                self.0.0.insert_leased(lease, &MapWrite::Insert(key, value), true)
             }
 
             /// Removes a key and returns its value. If several nodes remove the same entry, only
@@ -446,7 +513,7 @@ macro_rules! map {
             /// means an absent key.
             ///
             /// If another writer changes the value first, `update` is called again. The number of
-            /// retries is unlimited.
+            /// retries is unlimited. After a conflict, this node's updates of the key take turns.
             ///
             /// `Ok` means that a majority of the voters has stored the write, and that reads on
             /// this node see it.
@@ -472,7 +539,7 @@ macro_rules! map {
             pub fn update<F>(
                 &self,
                 key: K,
-                mut update: F,
+                update: F,
             ) -> impl Future<Output = Result<Option<V>, GroupError>> + Send + use<K, V, F>
             where
                 F: FnMut(Option<&V>) -> Option<V> + Send,
@@ -480,13 +547,10 @@ macro_rules! map {
                 let this = self.clone();
                 async move {
                     this.load().await?;
-                    let first = this.0.0.read_with_origin(|map, origin| {
-                        let value = map.get(&key);
-                        let mark = exchange::mark(value, origin);
-                        (mark, update(value.map(Stamped::value)))
-                    });
+                    let footprint = this.0.0.footprint(&key);
+                    let find = |map: &$State<K, V>| map.get(&key).cloned();
                     let exchange = |seen, new: &_| this.exchange(&key, seen, new);
-                    this.0.0.update_value(first, update, exchange).await
+                    this.0.0.update_value(footprint, find, update, exchange).await
                 }
             }
 
@@ -655,8 +719,13 @@ macro_rules! map {
     };
 }
 
-map!(MapWriter, MapReader, MapView);
-map!(SortedMapWriter, SortedMapReader, SortedMapView);
+map!(MapWriter, MapReader, MapView, MapState);
+map!(
+    SortedMapWriter,
+    SortedMapReader,
+    SortedMapView,
+    SortedMapState
+);
 
 impl<K: Key, V: Value> SortedMapReader<K, V> {
     /// Returns a clone of the entry with the smallest key.
@@ -703,12 +772,6 @@ impl<K: Key, V: Value> SortedMapView<K, V> {
 
 fn cloned<K: Clone, V: Clone>((key, value): (&K, &Stamped<V>)) -> (K, V) {
     (key.clone(), value.value().clone())
-}
-
-/// Converts a duration to milliseconds for the wire, rounding up.
-pub(super) fn millis(duration: Duration) -> u64 {
-    let millis = duration.as_nanos().div_ceil(1_000_000);
-    u64::try_from(millis).unwrap_or(u64::MAX)
 }
 
 /// Converts a time on the group's clock. Returns `None` on overflow.

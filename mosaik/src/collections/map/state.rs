@@ -14,6 +14,7 @@ use crate::collections::state::{
     codec::{self, Ascending, Each, Gather, Gathered, InvalidSnapshot, Newest},
     exchange::{self, Exchanged},
     journal::Journaled,
+    leased::{Ending, Insertion, LeaseId, Leased, LeasedKeys, MISSING_KEY},
     pager::{PageError, Pager},
     probe_key, probe_span,
     read_set::Seen,
@@ -21,7 +22,7 @@ use crate::collections::state::{
     shared::Stamped,
     stamp::{Mark, Stamp, Stamps},
     table::{self, HashTrie, Sorted, Span, Table},
-    ttl::{Deadlines, Expiry},
+    ttl::{Deadlines, Expiry, LeaseIndex},
 };
 
 /// The replicated state of a map, in a hashed or sorted [table](Table).
@@ -33,6 +34,8 @@ use crate::collections::state::{
 pub struct MapState<K, V, B = HashTrie<K, Stamped<V>>> {
     entries: Journaled<B, K, Stamped<V>>,
     deadlines: Deadlines<K>,
+    /// Not encoded with the state, but in the store's annex.
+    leased: LeaseIndex<K>,
     /// The version stamp of the last change.
     changed: Stamp,
     types: PhantomData<fn() -> (K, V)>,
@@ -109,7 +112,7 @@ pub enum MapChange<K, V> {
     },
     /// All keys were removed.
     Cleared,
-    /// A key was removed because its time to live elapsed.
+    /// A key was removed because its time to live or its lease ran out.
     Expired {
         /// The affected key.
         key: K,
@@ -180,6 +183,7 @@ impl<K: Key, V: Value, B: Table<K, Stamped<V>>> MapState<K, V, B> {
         let old = self.entries.insert(key, new);
         if let Some(old) = &old {
             self.deadlines.forget(old.stamp());
+            self.leased.forget(old.stamp());
         }
         if let Some((key, new)) = recorded {
             edit.changes.record(|| match old.clone() {
@@ -207,6 +211,7 @@ impl<K: Key, V: Value, B: Table<K, Stamped<V>>> MapState<K, V, B> {
     fn take(&mut self, key: &K, stamps: &mut Stamps) -> Option<Stamped<V>> {
         let old = self.entries.remove(key)?;
         self.deadlines.forget(old.stamp());
+        self.leased.forget(old.stamp());
         self.changed = stamps.take();
         Some(old)
     }
@@ -231,6 +236,14 @@ impl<K: Key, V: Value, B: Table<K, Stamped<V>>> MapState<K, V, B> {
         MapWrote::Count((before - self.len()) as u64)
     }
 
+    fn expire_all(&mut self, keys: Vec<K>, edit: &mut Edit<'_, MapChange<K, V>>) {
+        for key in keys {
+            if let Some(old) = self.take(&key, edit.stamps) {
+                edit.changes.record(|| MapChange::Expired { key, old });
+            }
+        }
+    }
+
     fn extend(
         &mut self,
         entries: Vec<(K, V)>,
@@ -248,6 +261,7 @@ impl<K: Key, V: Value, B: Table<K, Stamped<V>>> MapState<K, V, B> {
         if removed > 0 {
             self.entries.clear();
             self.deadlines = Deadlines::default();
+            self.leased = LeaseIndex::default();
             self.changed = edit.stamps.take();
             edit.changes.record(|| MapChange::Cleared);
         }
@@ -332,12 +346,54 @@ impl<K: Key, V: Value, B: Table<K, Stamped<V>>> State for MapState<K, V, B> {
     fn expire(&mut self, edit: &mut Edit<'_, Self::Change>) -> usize {
         let due = self.deadlines.due(edit.stamps.now().clock);
         let count = due.len();
-        for key in due {
-            if let Some(old) = self.take(&key, edit.stamps) {
-                edit.changes.record(|| MapChange::Expired { key, old });
-            }
-        }
+        self.expire_all(due, edit);
         count
+    }
+
+    fn insert_leased(
+        &mut self,
+        write: Self::Write,
+        insertion: Insertion,
+        edit: &mut Edit<'_, Self::Change>,
+    ) -> Leased {
+        let MapWrite::Insert(key, value) = write else {
+            return Leased::Unfit;
+        };
+        let old = self.get(&key).map(Stamped::stamp);
+        let covered_by = old.and_then(|stamp| self.leased.of(stamp));
+        if let Some(refusal) = insertion.refusal(old.is_some(), covered_by) {
+            return refusal;
+        }
+        self.put(key.clone(), value, edit);
+        self.leased.set(self.changed, insertion.lease, key);
+        if old.is_some() {
+            Leased::Present
+        } else {
+            Leased::Inserted
+        }
+    }
+
+    fn leased_count(&self, lease: LeaseId) -> usize {
+        self.leased.count(lease)
+    }
+
+    fn remove_leased(&mut self, lease: LeaseId, ending: Ending, edit: &mut Edit<'_, Self::Change>) {
+        let keys = self.leased.keys(lease);
+        match ending {
+            Ending::Expired => self.expire_all(keys, edit),
+            Ending::Revoked => drop(self.remove_all(keys, edit)),
+        }
+    }
+
+    fn leased_keys(&self, rules: &Rules) -> LeasedKeys {
+        self.leased.encode(rules)
+    }
+
+    fn attach(&mut self, lease: LeaseId, key: &[u8]) -> Result<(), ErrorText> {
+        let key: K = wire::decode(key).map_err(ErrorText::of)?;
+        let stamp = self.get(&key).ok_or(MISSING_KEY)?.stamp();
+        self.leased.set(stamp, lease, key);
+        Ok(())
     }
 
     fn expiry(&self) -> Expiry {
@@ -362,6 +418,7 @@ impl<K: Key, V: Value, B: Table<K, Stamped<V>>> State for MapState<K, V, B> {
     fn catch_up(&mut self, newer: &Self) {
         self.entries.catch_up(&newer.entries);
         self.deadlines = newer.deadlines.clone();
+        self.leased = newer.leased.clone();
         self.changed = newer.changed;
     }
 
@@ -438,6 +495,7 @@ impl<K, V, B: Default> Default for MapState<K, V, B> {
         Self {
             entries: Journaled::default(),
             deadlines: Deadlines::default(),
+            leased: LeaseIndex::default(),
             changed: Stamp::NEVER,
             types: PhantomData,
         }
@@ -468,6 +526,7 @@ impl<'de, K: Key, V: Value, B: Table<K, Stamped<V>>> Deserialize<'de> for MapSta
         Ok(Self {
             entries: read.entries,
             deadlines,
+            leased: LeaseIndex::default(),
             changed,
             types: PhantomData,
         })

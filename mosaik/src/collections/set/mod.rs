@@ -8,7 +8,7 @@ use std::{fmt, marker::PhantomData, ops::RangeBounds, sync::Arc};
 use futures::{FutureExt as _, future::BoxFuture};
 
 use super::{
-    Builder, Key,
+    Builder, Key, Lease,
     handle::{Handle, collection},
     map::span,
 };
@@ -150,6 +150,69 @@ impl<T: Key> SetWriter<T> {
         element: T,
     ) -> impl Future<Output = Result<bool, GroupError>> + Send + use<T> {
         self.did(&SetWrite::Insert(element))
+    }
+
+    /// Inserts an element that is removed when `lease` ends. Returns whether the element is new.
+    ///
+    /// An element that is present moves to this lease, and a later plain insert detaches it. `Ok` means that a
+    /// majority of the voters has stored the write, and that reads on this node see it.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`GroupError::LeaseEnded`] if the lease is over, and [`GroupError::LeaseFull`] if it covers 4,096 other
+    /// keys. Nothing was written then. Otherwise fails as [`insert`](Self::insert) does.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future doesn't withdraw a write that was sent. It is applied at most once.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(online: mosaik::collections::SetWriter<String>) -> anyhow::Result<()> {
+    /// let lease = online.lease(std::time::Duration::from_secs(5)).await?;
+    /// online.insert_with(&lease, "pricer-1".into()).await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn insert_with(
+        &self,
+        lease: &Lease,
+        element: T,
+    ) -> BoxFuture<'static, Result<bool, GroupError>> {
+        self.0
+            .0
+            .insert_leased(lease, &SetWrite::Insert(element), false)
+    }
+
+    /// Like [`insert_with`](Self::insert_with), but only if the element is absent.
+    ///
+    /// `Ok(true)` means that the store has committed the element under your lease, and `Ok(false)` that
+    /// nothing was written.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`GroupError::LeaseEnded`] if the lease is over, and [`GroupError::LeaseFull`] if it covers 4,096 other
+    /// keys. Nothing was written then. Otherwise fails as [`insert`](Self::insert) does.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future doesn't withdraw a write that was sent. It is applied at most once.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(ids: mosaik::collections::SetWriter<u16>) -> anyhow::Result<()> {
+    /// let lease = ids.lease(std::time::Duration::from_secs(5)).await?;
+    /// let mut id = 0;
+    /// while !ids.claim(&lease, id).await? {
+    ///     id += 1;
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn claim(&self, lease: &Lease, element: T) -> BoxFuture<'static, Result<bool, GroupError>> {
+        self.0
+            .0
+            .insert_leased(lease, &SetWrite::Insert(element), true)
     }
 
     /// Removes an element. Returns whether the element was present.

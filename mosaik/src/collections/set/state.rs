@@ -4,7 +4,7 @@ use std::hash::Hasher;
 
 use mosaik_base::{
     error_text::ErrorText,
-    wire::{Rules, Window},
+    wire::{self, Rules, Window},
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
@@ -13,19 +13,26 @@ use crate::collections::state::{
     changes::Edit,
     codec::{self, Ascending, Each, Gather, Gathered, InvalidSnapshot},
     journal::JournaledHashTrie,
+    leased::{Ending, Insertion, LeaseId, Leased, LeasedKeys, MISSING_KEY},
     pager::{PageError, Pager},
     probe_key, probe_span,
     read_set::Seen,
     rows::{self, Found, Row, Rows, Verb, Written},
-    stamp::Stamp,
+    stamp::{Stamp, Stamps},
     table::{Span, Table as _},
+    ttl::LeaseIndex,
 };
 
 /// The replicated state of a set. Elements have no version stamps, so an element that is removed
 /// and inserted again counts as unchanged.
 #[derive(Clone, Debug)]
 pub struct SetState<T> {
-    elements: JournaledHashTrie<T, ()>,
+    /// Each element, with its tag in `leased`, or else [`Stamp::NEVER`].
+    elements: JournaledHashTrie<T, Stamp>,
+    /// Not encoded with the state, but in the store's annex.
+    leased: LeaseIndex<T>,
+    /// The newest tag. Tags differ between replicas, but those of one lease have the same order on all of them.
+    last_tag: Stamp,
     /// The version stamp of the last change.
     changed: Stamp,
 }
@@ -91,7 +98,7 @@ impl<T: Key> SetState<T> {
     }
 
     pub(crate) fn ascending(&self) -> impl ExactSizeIterator<Item = &T> {
-        self.elements.ascending().map(|(element, ())| element)
+        self.elements.ascending().map(|(element, _)| element)
     }
 
     /// Returns whether the element is present and records the read in the read set.
@@ -113,10 +120,13 @@ impl<T: Key> SetState<T> {
     ) -> usize {
         let before = self.len();
         for element in elements {
-            if !self.contains(&element) {
-                edit.changes.record(|| SetChange::Inserted(element.clone()));
-                self.elements.insert(element, ());
+            match self.elements.get(&element).copied() {
+                None => edit.changes.record(|| SetChange::Inserted(element.clone())),
+                Some(Stamp::NEVER) => continue,
+                // Whoever inserts an element without a lease expects it to stay.
+                Some(tag) => self.leased.forget(tag),
             }
+            self.elements.insert(element, Stamp::NEVER);
         }
         let inserted = self.len() - before;
         if inserted > 0 {
@@ -132,7 +142,8 @@ impl<T: Key> SetState<T> {
     ) -> usize {
         let before = self.len();
         for element in elements {
-            if self.elements.remove(&element).is_some() {
+            if let Some(tag) = self.elements.remove(&element) {
+                self.leased.forget(tag);
                 edit.changes.record(|| SetChange::Removed(element));
             }
         }
@@ -143,10 +154,20 @@ impl<T: Key> SetState<T> {
         removed
     }
 
+    /// Ties an element that is present to a lease.
+    fn tie(&mut self, element: T, lease: LeaseId) {
+        self.last_tag = Stamps::behind(self.last_tag).take();
+        if let Some(before) = self.elements.insert(element.clone(), self.last_tag) {
+            self.leased.forget(before);
+        }
+        self.leased.set(self.last_tag, lease, element);
+    }
+
     fn clear(&mut self, edit: &mut Edit<'_, SetChange<T>>) -> usize {
         let removed = self.len();
         if removed > 0 {
             self.elements.clear();
+            self.leased = LeaseIndex::default();
             self.changed = edit.stamps.take();
             edit.changes.record(|| SetChange::Cleared);
         }
@@ -198,6 +219,50 @@ impl<T: Key> State for SetState<T> {
         SetWrote::Count(count as u64)
     }
 
+    fn insert_leased(
+        &mut self,
+        write: Self::Write,
+        insertion: Insertion,
+        edit: &mut Edit<'_, Self::Change>,
+    ) -> Leased {
+        let SetWrite::Insert(element) = write else {
+            return Leased::Unfit;
+        };
+        let tag = self.elements.get(&element).copied();
+        let covered_by = tag.and_then(|tag| self.leased.of(tag));
+        if let Some(refusal) = insertion.refusal(tag.is_some(), covered_by) {
+            return refusal;
+        }
+        self.insert_all([element.clone()], edit);
+        self.tie(element, insertion.lease);
+        if tag.is_some() {
+            Leased::Present
+        } else {
+            Leased::Inserted
+        }
+    }
+
+    fn leased_count(&self, lease: LeaseId) -> usize {
+        self.leased.count(lease)
+    }
+
+    fn remove_leased(&mut self, lease: LeaseId, _: Ending, edit: &mut Edit<'_, Self::Change>) {
+        self.remove_all(self.leased.keys(lease), edit);
+    }
+
+    fn leased_keys(&self, rules: &Rules) -> LeasedKeys {
+        self.leased.encode(rules)
+    }
+
+    fn attach(&mut self, lease: LeaseId, key: &[u8]) -> Result<(), ErrorText> {
+        let element: T = wire::decode(key).map_err(ErrorText::of)?;
+        if !self.contains(&element) {
+            return Err(MISSING_KEY.into());
+        }
+        self.tie(element, lease);
+        Ok(())
+    }
+
     fn largest(write: &Self::Write) -> Option<usize> {
         match write {
             SetWrite::Extend(elements) | SetWrite::RemoveMany(elements) => {
@@ -213,6 +278,8 @@ impl<T: Key> State for SetState<T> {
 
     fn catch_up(&mut self, newer: &Self) {
         self.elements.catch_up(&newer.elements);
+        self.leased = newer.leased.clone();
+        self.last_tag = newer.last_tag;
         self.changed = newer.changed;
     }
 
@@ -233,7 +300,7 @@ impl<T: Key> State for SetState<T> {
 
     fn page(&self, pager: &mut Pager<'_>) -> Result<(), PageError> {
         let rules = pager.rules();
-        let row = |element: &T, (): &()| Row::new(Verb::Set, element, &(), rules);
+        let row = |element: &T, _: &Stamp| Row::new(Verb::Set, element, &(), rules);
         self.elements.page(pager, &row)
     }
 
@@ -268,6 +335,8 @@ impl<T> Default for SetState<T> {
     fn default() -> Self {
         Self {
             elements: JournaledHashTrie::default(),
+            leased: LeaseIndex::default(),
+            last_tag: Stamp::NEVER,
             changed: Stamp::NEVER,
         }
     }
@@ -276,7 +345,7 @@ impl<T> Default for SetState<T> {
 /// Encodes the stamp of the last change, then the elements in ascending order.
 impl<T: Key> Serialize for SetState<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let elements = || self.elements.ascending().map(|(element, ())| element);
+        let elements = || self.ascending();
         (self.changed, Each(elements)).serialize(serializer)
     }
 }
@@ -292,13 +361,14 @@ impl<'de, T: Key> Deserialize<'de> for SetState<T> {
         Ok(Self {
             elements: read.elements,
             changed,
+            ..Self::default()
         })
     }
 }
 
 /// The elements decoded so far.
 struct Elements<T> {
-    elements: JournaledHashTrie<T, ()>,
+    elements: JournaledHashTrie<T, Stamp>,
     order: Ascending<T>,
 }
 
@@ -307,7 +377,7 @@ impl<T: Key> Gather for Elements<T> {
 
     fn gather(&mut self, element: T) -> Result<(), InvalidSnapshot> {
         self.order.check(&element)?;
-        self.elements.insert(element, ());
+        self.elements.insert(element, Stamp::NEVER);
         Ok(())
     }
 }

@@ -22,6 +22,7 @@ use mosaik_base::{
 use serde::{Serialize, de::DeserializeOwned};
 
 use changes::{Edit, Recorded};
+use leased::{Ending, Insertion, LeaseId, Leased, LeasedKeys, MISSING_KEY};
 use pager::{PageError, Pager};
 use rows::{Found, Row, Rows, Written};
 use stamp::{Stamp, Stamps};
@@ -32,6 +33,7 @@ pub(crate) mod codec;
 pub(crate) mod exchange;
 mod hash_trie;
 pub(crate) mod journal;
+pub(crate) mod leased;
 pub(crate) mod pager;
 pub(crate) mod read_set;
 pub(crate) mod rows;
@@ -96,6 +98,43 @@ pub trait State: Clone + Default + Send + Sync + Serialize + DeserializeOwned + 
         Expiry::default()
     }
 
+    /// Applies the insert of one key, and ties that key to a lease. Any later write of the key detaches it again.
+    fn insert_leased(
+        &mut self,
+        _write: Self::Write,
+        _insertion: Insertion,
+        _edit: &mut Edit<'_, Self::Change>,
+    ) -> Leased {
+        Leased::Unfit
+    }
+
+    /// The number of keys that a lease covers.
+    fn leased_count(&self, _lease: LeaseId) -> usize {
+        0
+    }
+
+    /// Removes the keys of a lease that has ended.
+    fn remove_leased(
+        &mut self,
+        _lease: LeaseId,
+        _ending: Ending,
+        _edit: &mut Edit<'_, Self::Change>,
+    ) {
+    }
+
+    /// Encodes the keys that have a lease, in the same order on all replicas.
+    fn leased_keys(&self, _rules: &Rules) -> LeasedKeys {
+        Ok(Vec::new())
+    }
+
+    /// Ties a key of a decoded state to its lease again. Pass the keys in the order of [`State::leased_keys`].
+    ///
+    /// # Errors
+    /// Fails if the state lacks the key.
+    fn attach(&mut self, _lease: LeaseId, _key: &[u8]) -> Result<(), ErrorText> {
+        Err(MISSING_KEY.into())
+    }
+
     /// The number of items, if the collection can hold many.
     fn item_count(&self) -> usize {
         0
@@ -106,7 +145,7 @@ pub trait State: Clone + Default + Send + Sync + Serialize + DeserializeOwned + 
         self.item_count() > 0
     }
 
-    /// Moves all leases to another clock. `end` maps the end of a lease, in group uptime.
+    /// Moves a lock's holder from before format level 6 to another clock. `end` maps its end, in group uptime.
     fn move_leases(&mut self, _end: &dyn Fn(u64) -> u64) {}
 
     /// Adjusts an imported state that is about to replace `current`, at the group time `clock`.

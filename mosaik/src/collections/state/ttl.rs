@@ -1,19 +1,42 @@
-//! Deadlines of the values that have a time to live.
+//! Deadlines of the values that have a time to live, and the index of the keys that have a lease.
 
-use std::{any::Any, marker::PhantomData, panic::AssertUnwindSafe, sync::Arc};
+use std::{
+    any::Any, marker::PhantomData, ops::Bound::Included, panic::AssertUnwindSafe, sync::Arc,
+    time::Duration,
+};
 
-use mosaik_base::compact::Opaque;
+use mosaik_base::{compact::Opaque, wire::Rules};
 use serde::{Serialize, Serializer};
 
 use super::{
     codec::{Each, InvalidSnapshot},
+    leased::{LeaseId, LeasedKeys},
+    rows,
     stamp::{Moment, Stamp},
-    table::Sorted,
+    table::{Sorted, range},
 };
+
+/// The name of the command that only advances time, which removes expired values and leases.
+pub(crate) const EXPIRE: &str = "expire";
 
 /// Maximum number of expired values that one command removes. Expiry runs as part of other commands
 /// and must not delay them for long. Later commands remove the remaining values.
 pub(crate) const MAX_EXPIRED: usize = 4096;
+
+/// The shortest time between two commands that only record the leader's uptime, in milliseconds.
+pub(crate) const MIN_INTERVAL: u64 = 50;
+
+/// The milliseconds after which an idle leader records its uptime, if the next lease to end has the given `term` and time
+/// `left`. An election loses the uptime since the last command, so this is a small part of both.
+pub(crate) fn recording_interval(left: u64, term: u64) -> u64 {
+    (left / 10).max((term / 3).clamp(MIN_INTERVAL, 1_000))
+}
+
+/// Converts a duration to milliseconds for the wire, rounding up.
+pub(crate) fn millis(duration: Duration) -> u64 {
+    let millis = duration.as_nanos().div_ceil(1_000_000);
+    u64::try_from(millis).unwrap_or(u64::MAX)
+}
 
 /// The next expiry on each clock of the group, in milliseconds. `None` means that nothing expires
 /// on that clock.
@@ -32,6 +55,20 @@ impl Expiry {
         Self {
             clock: earlier(self.clock, other.clock),
             uptime: earlier(self.uptime, other.uptime),
+        }
+    }
+
+    /// Brings the time in uptime forward to when the leader must record its uptime. `leases` has the milliseconds until
+    /// the leases need a command.
+    pub(crate) fn with_recording(self, now: Moment, leases: Option<u64>) -> Self {
+        let of_old_holder = self.uptime.map(|end| {
+            let left = end.saturating_sub(now.uptime);
+            left.min(recording_interval(left, u64::MAX))
+        });
+        let wait = of_old_holder.into_iter().chain(leases).min();
+        Self {
+            uptime: wait.map(|wait| now.uptime.saturating_add(wait)),
+            ..self
         }
     }
 
@@ -104,12 +141,57 @@ impl<K: Clone + Send + Sync + 'static> Deadlines<K> {
     /// All deadlines, earliest first.
     pub(crate) fn ascending(&self) -> impl ExactSizeIterator<Item = (u64, &K)> {
         let all = self.tables.ascending();
-        all.map(|(until, key)| {
-            (
-                until,
-                key.downcast_ref().expect("`set` stores only this type"),
-            )
-        })
+        all.map(|(until, key)| (until, typed(key)))
+    }
+}
+
+fn typed<K: 'static>(key: &AnyKey) -> &K {
+    key.downcast_ref().expect("`set` stores only this type")
+}
+
+/// The keys that have a lease, indexed by lease and by version stamp. The id of a lease takes the place of a deadline.
+#[derive(Clone, Debug)]
+pub(crate) struct LeaseIndex<K>(Deadlines<K>);
+
+impl<K: Clone + Serialize + Send + Sync + 'static> LeaseIndex<K> {
+    pub(crate) fn set(&mut self, stamp: Stamp, lease: LeaseId, key: K) {
+        self.0.set(stamp, lease.0, key);
+    }
+
+    pub(crate) fn forget(&mut self, stamp: Stamp) {
+        self.0.forget(stamp);
+    }
+
+    /// Returns the lease of the value with this stamp, if any.
+    pub(crate) fn of(&self, stamp: Stamp) -> Option<LeaseId> {
+        self.0.of(stamp).map(LeaseId)
+    }
+
+    pub(crate) fn count(&self, lease: LeaseId) -> usize {
+        self.0.tables.at(lease.0).len()
+    }
+
+    /// The keys of a lease, in the order in which they were written.
+    pub(crate) fn keys(&self, lease: LeaseId) -> Vec<K> {
+        let mut keys = Vec::new();
+        for key in self.0.tables.at(lease.0) {
+            keys.push(typed::<K>(key).clone());
+        }
+        keys
+    }
+
+    pub(crate) fn encode(&self, rules: &Rules) -> LeasedKeys {
+        let mut keys = Vec::new();
+        for (lease, key) in self.0.ascending() {
+            keys.push((LeaseId(lease), rows::encode(key, rules)?));
+        }
+        Ok(keys)
+    }
+}
+
+impl<K> Default for LeaseIndex<K> {
+    fn default() -> Self {
+        Self(Deadlines::default())
     }
 }
 
@@ -168,6 +250,16 @@ impl Tables {
     fn next(&self) -> Option<u64> {
         let ((until, _), _) = self.by_time.get_min()?;
         Some(*until)
+    }
+
+    /// The keys with exactly this deadline.
+    fn at(&self, until: u64) -> Vec<&AnyKey> {
+        let first = (until, Stamp::NEVER);
+        let last = (until, Stamp::MAX);
+        let by_time: &ByTime = &self.by_time;
+        range(by_time, (Included(&first), Included(&last)))
+            .map(|(_, key)| key)
+            .collect()
     }
 
     fn ascending(&self) -> Box<dyn ExactSizeIterator<Item = (u64, &AnyKey)> + '_> {

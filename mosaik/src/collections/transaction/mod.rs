@@ -245,7 +245,7 @@ async fn attempts(store: &Store, attempt: Attempt<'_>) -> Result<(), GroupError>
         } else {
             place = None;
             if !is_fresh {
-                store.refresh().await?;
+                store.refresh_and_expire().await?;
             }
             if is_fresh || proposal.reads_still_valid(&store.published().load()) {
                 return Ok(());

@@ -19,6 +19,7 @@ use super::{
 use crate::{
     collections::{
         feed::{Batch, Feed},
+        lease::standings::{self, Known, STANDINGS},
         published::Published,
         reading::{Items, MAX_READINGS, ProgramOf, Readings, Selection},
         state::{
@@ -40,7 +41,7 @@ const MAX_RESETS: usize = MAX_READINGS / 2;
 /// The pause before a watcher tries again, if the member cannot catch up or has no room for a reset.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// Makes the member of a store answer the watches of clients.
+/// Makes the member of a store answer the watches of clients, and their queries about leases.
 pub(in crate::collections) fn serve_clients(store: &Store, program: ProgramOf) {
     let member = store.group().caller().shared;
     member.held_queries.get_or_init(|| {
@@ -62,7 +63,16 @@ struct Clients {
 impl HeldQueries for Clients {
     fn answer<'a>(&'a self, query: &'a [u8]) -> Option<BoxFuture<'a, Result<Vec<u8>, ErrorText>>> {
         let (number, request) = query.split_first_chunk()?;
-        if u64::from_le_bytes(*number) != WATCH {
+        let number = u64::from_le_bytes(*number);
+        if number == STANDINGS {
+            let leases = self.published.upgrade()?.leases.subscribe();
+            return Some(Box::pin(async move {
+                let known: Known = wire::decode(request).map_err(ErrorText::of)?;
+                let standings = standings::changed(leases, &known).await;
+                wire::encode(&standings).map_err(ErrorText::of)
+            }));
+        }
+        if number != WATCH {
             return None;
         }
         let member = self.member.upgrade()?;
