@@ -18,8 +18,9 @@ pub(super) struct LocalTime {
     /// A time that the group had reached at the instant `at`, in milliseconds since 1970.
     reached: u64,
     at: Instant,
-    /// Whether a command has arrived while this node was online, and so has brought the present time.
-    pub(super) is_from_leader: bool,
+    /// The wall clock at that instant. `None` once a command has arrived while this node was online, and so has brought
+    /// the present time.
+    wall: Option<u64>,
 }
 
 impl LocalTime {
@@ -27,30 +28,32 @@ impl LocalTime {
     pub(super) fn after(before: Option<Self>, command: u64, is_online: bool) -> Self {
         let is_new = command > before.map_or(0, |before| before.reached);
         let is_from_leader =
-            (is_online && is_new) || before.is_some_and(|before| before.is_from_leader);
-        match before {
+            (is_online && is_new) || before.is_some_and(|before| !before.uses_wall_clock());
+        let mut time = match before {
             // The group's time runs at no less than 90 % of real time. So this command is old, as while a replica catches up.
             Some(before) if before.reached.saturating_add(before.passed() / 10 * 9) >= command => {
-                Self {
-                    is_from_leader,
-                    ..before
-                }
+                before
             }
             _ => Self {
                 reached: command,
                 at: rt::now(),
-                is_from_leader,
+                wall: Some(rt::unix_millis()),
             },
+        };
+        if is_from_leader {
+            time.wall = None;
         }
+        time
     }
 
     /// In milliseconds since 1970.
     pub(super) fn now(&self) -> u64 {
-        let counted = self.reached.saturating_add(self.passed());
-        match self.is_from_leader {
-            true => counted,
-            false => counted.max(rt::unix_millis()),
-        }
+        let start = self.reached.max(self.wall.unwrap_or(0));
+        start.saturating_add(self.passed())
+    }
+
+    pub(super) fn uses_wall_clock(&self) -> bool {
+        self.wall.is_some()
     }
 
     fn passed(&self) -> u64 {

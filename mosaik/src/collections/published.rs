@@ -233,7 +233,7 @@ impl Published {
 
     /// Whether reads hide expired keys by the wall clock, because no leader has supplied the group's time.
     pub(super) fn uses_wall_clock(&self) -> bool {
-        self.load().time.is_some_and(|time| !time.is_from_leader)
+        self.load().time.is_some_and(|time| time.uses_wall_clock())
     }
 
     pub(super) fn set_online(&self, is_online: bool) {
