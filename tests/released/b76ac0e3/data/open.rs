@@ -358,5 +358,13 @@ async fn check_locks(node: &Network, saved: &Saved) -> Result<()> {
     assert!(depot.settlement.revoke(holder.token).await?);
     let settlement = depot.settlement.acquire(DAY).await?;
     assert!(settlement.token() > saved.settlement_token);
+
+    // A map of that version takes a leased key beside its old deadlines.
+    let sessions = &depot.sessions;
+    let clerk = "clerk".to_owned();
+    assert!(sessions.claim(settlement.lease(), clerk.clone(), 4).await?);
+    assert!(settlement.release().await?);
+    assert_eq!(sessions.get(&clerk), None);
+    assert_eq!(sessions.expires_at(&"ann".to_owned()), Some(saved.expiry));
     Ok(())
 }

@@ -9,7 +9,7 @@ use mosaik::{
 };
 use mosaik_tests::{Simulation, within};
 
-use crate::nodes::{node, open, three};
+use crate::nodes::{durable, node, open, three, three_with};
 
 /// A TTL that expires during a test.
 const SHORT: Duration = Duration::from_secs(4);
@@ -114,5 +114,77 @@ fn transaction_inserts_with_ttl() {
         while map.contains_key(&1) {
             within(changes.next()).await;
         }
+    });
+}
+
+#[test]
+fn cut_off_reader_hides_key_at_its_deadline() {
+    // The reader's wall clock is right, an hour behind, or an hour ahead.
+    for ahead in [0, -3_600_000, 3_600_000] {
+        Simulation::DEFAULT.run(async |world| {
+            let first = node(world, &[]).await;
+            let writer = SortedMap::<u64, u64>::writer(&first, "sessions");
+            within(writer.insert(1, 1)).await.unwrap();
+            within(writer.insert_for(2, 2, SHORT * 5)).await.unwrap();
+            let deadline = world.elapsed() + SHORT * 5;
+            // The reader replays an entry that is old by then.
+            world.sleep(SHORT * 2).await;
+            let second = node(world, &[&first]).await;
+            let hosts = world.hosts();
+            hosts[1].set_clock(ahead);
+            let opened = hosts[1].run(async move {
+                let reader = SortedMap::<u64, u64>::reader(&second, "sessions");
+                reader.when().online().await;
+                (second, reader)
+            });
+            let (_second, reader) = within(opened).await.unwrap();
+            let keys = async || {
+                let reader = reader.clone();
+                let read =
+                    async move { (Vec::from_iter(reader.keys()), reader.len(), reader.get(&2)) };
+                hosts[1].run(read).await.unwrap()
+            };
+            world.sleep(SHORT / 4).await;
+            world.cut(&hosts[0], &hosts[1]);
+
+            let margin = Duration::from_millis(100);
+            world.sleep(deadline - margin - world.elapsed()).await;
+            assert_eq!(keys().await, (vec![1, 2], 2, Some(2)), "{ahead}");
+            let view = reader.view();
+            world.sleep(margin * 2).await;
+            assert_eq!(keys().await, (vec![1], 1, None), "{ahead}");
+            assert_eq!(view.last(), Some((&2, &2)));
+        });
+    }
+}
+
+#[test]
+fn restarted_node_hides_expired_key_without_a_leader() {
+    Simulation::DEFAULT.run(async |world| {
+        let networks = three_with(world, durable).await;
+        let sessions = |network: &Network| {
+            Map::<u64, u64>::builder(network, "sessions")
+                .founders(3)
+                .writer()
+        };
+        let maps = networks.each_ref().map(sessions);
+        within(maps[0].insert_for(1, 1, SHORT * 2)).await.unwrap();
+        within(maps[0].insert_for(2, 2, LONG)).await.unwrap();
+        // This write makes the disk record that the others are committed.
+        within(maps[0].insert(3, 3)).await.unwrap();
+        let hosts = world.hosts();
+        for host in &hosts {
+            host.kill().await;
+        }
+        drop((maps, networks));
+        world.sleep(SHORT * 3).await;
+
+        let network = open(&hosts[0]).await;
+        let read = hosts[0].run(async move {
+            let map = sessions(&network);
+            map.when().loaded().await;
+            (map.is_online(), map.get(&1), map.get(&2))
+        });
+        assert_eq!(within(read).await.unwrap(), (false, None, Some(2)));
     });
 }

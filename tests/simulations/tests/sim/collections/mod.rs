@@ -5,6 +5,8 @@ mod exchange;
 mod expiry;
 mod guards;
 mod handles;
+mod lease_campaign;
+mod leases;
 mod load;
 mod locks;
 mod transactions;
