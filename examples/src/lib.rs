@@ -46,6 +46,8 @@ mod book {
     mod simple_collections {}
     #[doc = include_str!("../../book/src/priority-queue.md")]
     mod priority_queue {}
+    #[doc = include_str!("../../book/src/leases.md")]
+    mod leases {}
     #[doc = include_str!("../../book/src/lock.md")]
     mod lock {}
     #[doc = include_str!("../../book/src/beside-std.md")]
