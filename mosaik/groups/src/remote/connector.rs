@@ -47,7 +47,7 @@ use crate::{
         peer::Header,
     },
     proto::{founding::charter::CharterId, membership::quorum},
-    schema::Translation,
+    schema::{GroupSchema, Translation},
 };
 
 /// Time limit for connecting to a member, including the handshake.
@@ -493,9 +493,16 @@ impl Connector {
         program.learn(schema);
         let schemas = program.schemas();
         let translation = Translation::new(schemas.current(), schema, *tag);
+        // A release may append collections to a store, and the calls of the others still fit.
+        let own = &schemas.current().schema;
+        let has_gained = |newer: &GroupSchema, older: &GroupSchema| {
+            older.is_store() && !newer.gained_since(older).is_empty()
+        };
         // After a refusal the client offers its digests, which would hide another length.
         let is_related = tag.number > 0
-            || schemas.current().schema.differs_only_in_length(schema)
+            || has_gained(own, schema)
+            || has_gained(schema, own)
+            || own.differs_only_in_length(schema)
             || schemas
                 .previous()
                 .is_some_and(|old| !old.differs_besides_revision(schema));
