@@ -53,6 +53,11 @@ impl Conditions {
         self.if_match.is_none() && self.if_none_match.is_none()
     }
 
+    /// Whether the only condition is `If-None-Match: *`, so that a write creates the value or fails.
+    pub(crate) fn only_creates(&self) -> bool {
+        self.if_match.is_none() && matches!(self.if_none_match, Some(Tags::Any))
+    }
+
     /// Fails unless both conditions hold.
     pub(crate) fn check_write(&self, version: Option<Version>) -> Result<(), Problem> {
         match self.check_read(version)? {

@@ -40,6 +40,16 @@ pub(crate) const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
 /// The longest value of that header, in bytes.
 const MAX_KEY: usize = 256;
 pub(crate) const ACCESS_TOKEN: &str = "access_token";
+pub(crate) const LEASE: &str = "lease";
+pub(crate) const TTL: &str = "ttl";
+/// The units of that parameter, each with its milliseconds. `ms` precedes `s`, which is its suffix.
+const TTL_UNITS: [(&str, u64); 5] = [
+    ("ms", 1),
+    ("s", 1000),
+    ("m", 60_000),
+    ("h", 3_600_000),
+    ("d", 86_400_000),
+];
 pub(crate) const JSON: &str = "application/json";
 
 pub(crate) type Handled = Result<Response, Problem>;
@@ -94,6 +104,23 @@ impl Query {
         let limit = self.one("limit")?.map_or(Ok(DEFAULT_PAGE), str::parse);
         let limit = limit.ok().filter(|limit| (1..=MAX_PAGE).contains(limit));
         limit.ok_or_else(|| Code::Invalid.because(format!("`limit` must be from 1 to {MAX_PAGE}")))
+    }
+
+    /// The time to live of a lease or an item, such as `10s`.
+    pub(crate) fn ttl(&self) -> Result<Option<Duration>, Problem> {
+        let Some(text) = self.one(TTL)? else {
+            return Ok(None);
+        };
+        let millis = TTL_UNITS.iter().find_map(|(unit, millis)| {
+            let count: u32 = text.strip_suffix(unit)?.parse().ok()?;
+            Some(u64::from(count) * millis)
+        });
+        match millis {
+            Some(millis) if millis > 0 => Ok(Some(Duration::from_millis(millis))),
+            _ => Err(Code::Invalid.because(
+                "give `ttl` as a whole number above zero with a unit, such as `500ms`, `10s`, `5m`, `1h` or `1d`",
+            )),
+        }
     }
 
     pub(crate) fn all(&self, wanted: &str) -> impl Iterator<Item = &str> {
@@ -317,6 +344,32 @@ mod tests {
         }
         for text in ["[1,]", "[1] 2", "[1", ""] {
             assert!(json_elements(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn ttl_needs_a_whole_number_and_a_unit() {
+        let ttl = |text: &str| Query(vec![(TTL.into(), text.into())]).ttl();
+        for (text, millis) in [
+            ("250ms", 250),
+            ("10s", 10_000),
+            ("2m", 120_000),
+            ("1d", 86_400_000),
+        ] {
+            assert_eq!(ttl(text).unwrap(), Some(Duration::from_millis(millis)));
+        }
+        for text in [
+            "",
+            "10",
+            "s",
+            "0s",
+            "-1s",
+            "1.5s",
+            "10 s",
+            "1w",
+            "99999999999d",
+        ] {
+            assert!(ttl(text).is_err(), "{text}");
         }
     }
 

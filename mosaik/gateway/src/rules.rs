@@ -68,11 +68,12 @@ impl Rules {
 
 impl Rule {
     pub(crate) fn covers(&self, name: &str, part: &str) -> bool {
-        match self.0.strip_prefix(name) {
-            Some("") => true,
-            Some(rest) => rest.strip_prefix('.') == Some(part),
-            None => false,
-        }
+        self.0 == name || self.part_of(name) == Some(part)
+    }
+
+    /// The part, if the rule has the form `NAME.PART` for this name.
+    pub(crate) fn part_of(&self, name: &str) -> Option<&str> {
+        self.0.strip_prefix(name)?.strip_prefix('.')
     }
 
     /// The names that the rule may mean, because a name can contain dots too.

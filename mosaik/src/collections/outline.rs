@@ -3,7 +3,7 @@
 //! The CLI and the `dynamic` client need this, because they work with stores whose Rust types they were not compiled
 //! with.
 
-use std::fmt;
+use std::{fmt, time::Duration};
 
 use bytes::Bytes;
 use mosaik_base::{
@@ -17,7 +17,7 @@ use super::{
     map::state::{MapWrite, MapWrote},
     queue::state::QueueWrote,
     set::state::SetWrote,
-    state::stamp::Mark,
+    state::{stamp::Mark, ttl::millis},
     vec::state::VecWrote,
 };
 use crate::groups::GroupSchema;
@@ -180,6 +180,15 @@ impl Kind {
             _ => return None,
         })
     }
+}
+
+/// Encodes the `InsertFor` of a map. `entry` is the encoded key, followed by the encoded value.
+pub(crate) fn encode_insert_for(entry: Bytes, time: Duration) -> Result<Vec<u8>, EncodeError> {
+    let entry = EncodedMessage {
+        key: None,
+        payload: entry,
+    };
+    wire::encode(&MapWrite::InsertFor(entry, (), millis(time)))
 }
 
 /// Shows the declaration, as in `prices: Map<str, Price>`.

@@ -39,6 +39,8 @@ pub enum ErrorKind {
     Conflict,
     /// The idempotency key has already run with other content, or for another client.
     KeyReused,
+    /// The lease of a write has expired, or was revoked.
+    LeaseEnded,
     /// A key, a ticket, a hook or an option keeps this node out.
     Refused,
     /// The other nodes are busy, full or out of reach. A later attempt may succeed.
@@ -95,7 +97,10 @@ impl Error {
             GroupError::Timeout(_) | GroupError::SessionExpired => ErrorKind::Unavailable,
             GroupError::Unavailable(_) | GroupError::Refused(_) => ErrorKind::Refused,
             GroupError::Unsupported(_) => ErrorKind::Outdated,
-            GroupError::TooLarge { .. } | GroupError::ArgumentEncoding(_) => ErrorKind::Invalid,
+            GroupError::TooLarge { .. }
+            | GroupError::LeaseFull { .. }
+            | GroupError::ArgumentEncoding(_) => ErrorKind::Invalid,
+            GroupError::LeaseEnded => ErrorKind::LeaseEnded,
             GroupError::ResultEncoding(_) => ErrorKind::Unreadable,
             GroupError::UnknownKey(_) => ErrorKind::NotFound,
             GroupError::KeyReused { .. } => ErrorKind::KeyReused,

@@ -243,7 +243,7 @@ impl Group {
         }
     }
 
-    fn typed(&self) -> Result<&DynamicClient, Error> {
+    pub(super) fn typed(&self) -> Result<&DynamicClient, Error> {
         let connect = || {
             self.untyped
                 .clone()
@@ -276,7 +276,12 @@ impl Group {
         }
     }
 
-    async fn failure(&self, method: Method<'_>, arguments: &[u8], error: GroupError) -> Error {
+    pub(super) async fn failure(
+        &self,
+        method: Method<'_>,
+        arguments: &[u8],
+        error: GroupError,
+    ) -> Error {
         let error = Error::of_method(error, method.is_command);
         let declarer = self.declarer(method.name);
         match Box::pin(declarer.explain(&error, method.takes, arguments)).await {

@@ -42,6 +42,7 @@ mod follow;
 mod formats;
 mod group;
 mod hosts;
+mod leases;
 mod paging;
 mod reading;
 mod service;

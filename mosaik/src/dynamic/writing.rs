@@ -117,7 +117,11 @@ impl Store {
     }
 
     /// Returns the collection's command, and the write as its checked argument.
-    async fn encode(&self, shape: &Shape, write: Write<'_>) -> Result<(Method<'_>, Bytes), Error> {
+    pub(super) async fn encode(
+        &self,
+        shape: &Shape,
+        write: Write<'_>,
+    ) -> Result<(Method<'_>, Bytes), Error> {
         let method = self.group.find(&shape.schema.collections[shape.index])?;
 
         // Each input is first checked alone, so that an error speaks of the `key` or the `value`.
@@ -140,14 +144,14 @@ impl Store {
 }
 
 /// One variant of a collection's enum of writes, with the caller's input for each field.
-struct Write<'a> {
+pub(super) struct Write<'a> {
     /// The name is part of the store's schema, so it never changes.
     variant: &'static str,
     fields: Vec<(Part, &'a Input)>,
 }
 
 impl<'a> Write<'a> {
-    fn put(kind: Kind, parts: &'a [Input]) -> Result<Self, Error> {
+    pub(super) fn put(kind: Kind, parts: &'a [Input]) -> Result<Self, Error> {
         use Part::{Key, Priority, Value};
         let (variant, fields) = match (kind, parts) {
             (Kind::Map | Kind::SortedMap, [key, value]) => {

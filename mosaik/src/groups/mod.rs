@@ -176,7 +176,7 @@ pub(crate) use mosaik_groups::member::peers::{
 };
 pub(crate) use mosaik_groups::supervisor::node::{Config, Placement};
 
-pub(crate) use api::group_client::dynamic::{DynamicClient, DynamicFollower};
+pub(crate) use api::group_client::dynamic::{DynamicClient, DynamicFollower, numbered};
 pub(crate) use mosaik_groups::proto::cursor::TermStarts;
 pub(crate) use mosaik_groups::schema::methods::Method;
 pub(crate) use mosaik_groups::schema::{
@@ -222,6 +222,7 @@ pub(crate) mod turns {
         turn::{Grant, InPause, Turn},
         turn_task::{Body, TurnTask, caught},
     };
+    pub(crate) use mosaik_groups::supervisor::node::Node;
 }
 
 /// The parts of a group on which higher layers are built.

@@ -134,9 +134,17 @@ impl Operation {
     }
 
     /// `place` is `path`, `query` or `header`.
-    pub(super) fn parameter(mut self, place: &str, name: &str, schema: Value) -> Self {
-        let parameter =
-            json!({ "in": place, "name": name, "required": place == "path", "schema": schema });
+    pub(super) fn parameter(self, place: &str, name: &str, schema: Value) -> Self {
+        self.with(
+            json!({ "in": place, "name": name, "required": place == "path", "schema": schema }),
+        )
+    }
+
+    pub(super) fn required_query(self, name: &str, schema: Value) -> Self {
+        self.with(json!({ "in": "query", "name": name, "required": true, "schema": schema }))
+    }
+
+    fn with(mut self, parameter: Value) -> Self {
         match &mut self.fields["parameters"] {
             Value::Array(parameters) => parameters.push(parameter),
             none => *none = json!([parameter]),

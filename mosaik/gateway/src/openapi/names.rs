@@ -7,10 +7,11 @@ use serde_json::{Value, json};
 
 use super::builder::{Builder, Operation, array, escaped, make_optional, object, text};
 use crate::{
+    conditions::IF_NONE_MATCH,
     gateway::{Callers, Gateway},
     handles::{Handles, OpenGroup, of_key},
     problem::{Code, Problem},
-    request::{DEFAULT_PAGE, MAX_PAGE},
+    request::{DEFAULT_PAGE, LEASE, MAX_PAGE, TTL},
     rules::{EVENTS, KEYS, ONLY_FIELD, Right, Rule, Rules},
 };
 
@@ -177,7 +178,14 @@ impl Walk<'_> {
 
     async fn store(&mut self, name: &str) -> Described {
         let store = self.handles.store(name).await?;
-        for field in store.fields().await? {
+        let fields = store.fields().await?;
+        if fields
+            .iter()
+            .any(|field| self.rules.allow(Right::Write, name, field))
+        {
+            self.leases(name);
+        }
+        for field in fields {
             let may_read = self.allows(Right::Read, name, &field);
             let may_write = self.allows(Right::Write, name, &field);
             if !may_read && !may_write {
@@ -193,6 +201,26 @@ impl Walk<'_> {
             }
         }
         Ok(())
+    }
+
+    fn leases(&mut self, store: &str) {
+        let path = format!("/v1/leases/{}", escaped(store));
+        let lease = object([("id", text()), ("ttl_ms", json!({ "type": "integer" }))]);
+        let summary = "Grants a lease, which ends unless it is renewed within each `ttl`.";
+        let grant = Operation::new(store, "grant_lease", summary).required_query(TTL, ttl());
+        self.builder.add("post", &path, grant.answer(lease.clone()));
+
+        let path = format!("{path}/{{lease}}");
+        let of_lease = |action: &str, summary: &str| {
+            Operation::new(store, action, summary).parameter("path", LEASE, text())
+        };
+        let renew = of_lease(
+            "renew_lease",
+            "Renews a lease. Fails with `lease_ended` if it is too late.",
+        );
+        self.builder.add("post", &path, renew.answer(lease));
+        let revoke = of_lease("revoke_lease", "Ends a lease, and removes its items.");
+        self.builder.add("delete", &path, revoke.answer(null()));
     }
 
     fn reads(&mut self, routes: &Routes<'_>, collection: &Collection) -> Described {
@@ -306,6 +334,17 @@ impl Walk<'_> {
             put = put.conditions();
             delete = delete.conditions();
         }
+        if collection.kind != Kind::Cell {
+            let description = "The `id` of a lease, with which the item vanishes. \
+                               With `If-None-Match: *`, an item that exists is left alone.";
+            let lease = json!({ "type": "string", "description": description });
+            put = put.parameter("query", LEASE, lease);
+        }
+        match collection.kind {
+            Kind::Map | Kind::SortedMap => put = put.parameter("query", TTL, ttl()),
+            Kind::Set => put = put.parameter("header", IF_NONE_MATCH, text()),
+            _ => {}
+        }
         self.builder.add("put", &path, put.answer(null()));
         self.builder.add("delete", &path, delete.answer(boolean()));
         Ok(())
@@ -409,6 +448,11 @@ impl<'a> Routes<'a> {
 
 fn limit() -> Value {
     json!({ "type": "integer", "minimum": 1, "maximum": MAX_PAGE, "default": DEFAULT_PAGE })
+}
+
+fn ttl() -> Value {
+    let description = "A time to live, as a whole number with the unit `ms`, `s`, `m`, `h` or `d`, such as `10s`.";
+    json!({ "type": "string", "description": description })
 }
 
 fn null() -> Value {

@@ -1,6 +1,7 @@
 //! The routes below `/v1`. Each handler first checks the caller's lists.
 
 mod groups;
+mod leases;
 mod router;
 mod services;
 mod stores;

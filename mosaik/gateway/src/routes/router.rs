@@ -11,7 +11,7 @@ use axum::{
 };
 use tower_http::cors::{AllowHeaders, CorsLayer};
 
-use super::{groups, services, stores, topics};
+use super::{groups, leases, services, stores, topics};
 use crate::{
     conditions::Conditions,
     gateway::Gateway,
@@ -39,6 +39,11 @@ pub(crate) fn all(gateway: &Arc<Gateway>) -> Router {
         .route(
             "/v1/groups/{name}/keys/{key}/call/{method}",
             post(groups::call),
+        )
+        .route("/v1/leases/{name}", post(leases::grant))
+        .route(
+            "/v1/leases/{name}/{lease}",
+            post(leases::renew).delete(leases::revoke),
         )
         .route("/v1/topics/{name}", post(topics::publish))
         .route("/v1/topics/{name}/batch", post(topics::publish_batch))

@@ -15,6 +15,7 @@ use mosaik::dynamic::{
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::leases::parse_id;
 use crate::{
     conditions::{Conditions, etag},
     events::{self, Ending, watch},
@@ -22,8 +23,8 @@ use crate::{
     memory::Charge,
     problem::{Code, Problem},
     request::{
-        ACCESS_TOKEN, Handled, JsonBody, MAX_ANSWER, Names, Query, check_memory, json, json_text,
-        refuse_idempotency_key, resumed_after,
+        ACCESS_TOKEN, Handled, JsonBody, LEASE, MAX_ANSWER, Names, Query, TTL, check_memory, json,
+        json_text, refuse_idempotency_key, resumed_after,
     },
     rules::{ONLY_FIELD, Right},
     tokens::Caller,
@@ -122,6 +123,43 @@ impl Target {
         }
         Err(Code::Busy.because("other clients keep changing the value"))
     }
+
+    /// Writes the item of a map or a set, so that it vanishes with a lease or after a time.
+    async fn put_expiring(
+        &self,
+        store: &Store,
+        parts: &[Input],
+        query: &Query,
+        headers: &HeaderMap,
+    ) -> Handled {
+        let field = self.field();
+        let conditions = Conditions::of(headers)?;
+        let lease = query.one(LEASE)?.map(parse_id).transpose()?;
+        match (lease, query.ttl()?) {
+            (Some(lease), None) if conditions.is_empty() => {
+                store.put_with(lease, field, parts).await?;
+            }
+            (Some(lease), None) if conditions.only_creates() => {
+                if !store.claim(lease, field, parts).await? {
+                    let why = "`If-None-Match` does not hold: the item exists";
+                    return Err(Code::ConditionFailed.because(why));
+                }
+            }
+            (None, Some(time)) if conditions.is_empty() => {
+                store.put_for(time, field, parts).await?;
+            }
+            _ => {
+                let why =
+                    "give `ttl` without a condition, or `lease` with at most `If-None-Match: *`";
+                return Err(Code::Invalid.because(why));
+            }
+        }
+        json(&Value::Null)
+    }
+}
+
+fn asks_for_expiry(query: &Query) -> bool {
+    query.all(LEASE).chain(query.all(TTL)).next().is_some()
 }
 
 pub(super) async fn get(
@@ -211,12 +249,18 @@ pub(super) async fn put(
     gateway: State<Arc<Gateway>>,
     caller: Extension<Arc<Caller>>,
     Names(target): Names<Target>,
+    uri: Uri,
     headers: HeaderMap,
     body: Body,
 ) -> Handled {
     let (store, Kind::Cell) = target.open_for_write(&gateway, &caller, &headers).await? else {
         return Ok(unwritable());
     };
+    if asks_for_expiry(&Query::of(&uri)) {
+        return Err(
+            Code::Invalid.because("a `Cell` never expires, so it takes no `lease` or `ttl`")
+        );
+    }
     let body = JsonBody::read(&headers, body).await?;
     let value = Input::json(body.text);
     target.write(&store, None, Some(value), &headers).await
@@ -238,23 +282,30 @@ pub(super) async fn put_item(
     gateway: State<Arc<Gateway>>,
     caller: Extension<Arc<Caller>>,
     Names(target): Names<Target>,
+    uri: Uri,
     headers: HeaderMap,
     body: Body,
 ) -> Handled {
     let (store, kind) = target.open_for_write(&gateway, &caller, &headers).await?;
     let key = Input::text(&target.key);
-    match kind {
-        Kind::Set => {
-            Conditions::reject(&headers)?;
-            store.put(target.field(), &[key]).await?;
-            json(&Value::Null)
-        }
+    let value = match kind {
+        Kind::Set => None,
         Kind::Map | Kind::SortedMap => {
-            let value = Input::json(JsonBody::read(&headers, body).await?.text);
-            target.write(&store, Some(key), Some(value), &headers).await
+            Some(Input::json(JsonBody::read(&headers, body).await?.text))
         }
-        _ => Ok(unwritable()),
+        _ => return Ok(unwritable()),
+    };
+    let query = Query::of(&uri);
+    if asks_for_expiry(&query) {
+        let parts = Vec::from_iter([key].into_iter().chain(value));
+        return Box::pin(target.put_expiring(&store, &parts, &query, &headers)).await;
     }
+    if value.is_some() {
+        return target.write(&store, Some(key), value, &headers).await;
+    }
+    Conditions::reject(&headers)?;
+    store.put(target.field(), &[key]).await?;
+    json(&Value::Null)
 }
 
 pub(super) async fn delete_item(

@@ -4,6 +4,7 @@ mod access;
 mod calls;
 mod client;
 mod connections;
+mod leases;
 mod site;
 mod stores;
 mod streams;

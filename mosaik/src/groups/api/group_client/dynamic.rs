@@ -184,7 +184,8 @@ impl DynamicClient {
     }
 }
 
-fn numbered(number: Option<u64>, arguments: &[u8]) -> Bytes {
+/// Puts the number of a method before its arguments.
+pub(crate) fn numbered(number: Option<u64>, arguments: &[u8]) -> Bytes {
     let number = number.into_iter().flat_map(u64::to_le_bytes);
     number.chain(arguments.iter().copied()).collect()
 }
