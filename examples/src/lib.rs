@@ -80,6 +80,8 @@ mod book {
     mod store_reference {}
     #[doc = include_str!("../../book/src/watches.md")]
     mod watches {}
+    #[doc = include_str!("../../book/src/store-clients.md")]
+    mod store_clients {}
     #[doc = include_str!("../../book/src/durability.md")]
     mod durability {}
     #[doc = include_str!("../../book/src/online.md")]

@@ -314,6 +314,8 @@ pub fn group(args: TokenStream, item: TokenStream) -> TokenStream {
 ///   `ExchangeView`, a consistent view of all collections. The reader dereferences to
 ///   `mosaik::collections::Store`, which has the methods common to all stores.
 /// - `ExchangeTransaction` is the argument of the closure passed to `transaction`.
+/// - `Exchange::connect`, from the trait `mosaik::collections::Connect`, returns a `Client<Exchange>`. It has the same
+///   fields too, but holds no replica, so each read asks a member.
 ///
 /// For a newtype such as `struct Prices(Map<String, u64>);`, no types are generated. The store uses
 /// the collection's own writer and reader, as if the name and options were passed to

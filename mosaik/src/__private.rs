@@ -28,8 +28,8 @@ use serde::de::DeserializeOwned;
 use crate::collections::layout_of;
 #[cfg(feature = "groups")]
 pub use crate::collections::{
-    DeclaredCollections, DeclaredStore, Entered, ListedStore, Replicated, Stored, builder_of_one,
-    listing_of, transaction_of, views_of,
+    Connectable, DeclaredCollections, DeclaredStore, Entered, ListedStore, Replicated, Stored,
+    builder_of_one, client_of_one, collection_client, listing_of, transaction_of, views_of,
 };
 #[cfg(feature = "groups")]
 pub use crate::groups::{

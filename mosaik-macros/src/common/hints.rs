@@ -18,16 +18,16 @@ pub(crate) fn methods<'a>(functions: impl Iterator<Item = &'a Signature>) -> Vec
     names
 }
 
-/// Generates hints for the functions that open a group, on an `owner` that is no group.
+/// Generates hints for the functions that open a group, on an `owner` that lacks those `names`.
 pub(crate) fn for_group_functions(
+    names: &[&str],
     owner: &impl ToTokens,
     generics: &Generics,
     advice: &TokenStream,
 ) -> TokenStream {
-    let names = ["join", "observe", "connect"].map(variable);
     names
         .iter()
-        .map(|name| hint(owner, generics, name, advice))
+        .map(|name| hint(owner, generics, &variable(name), advice))
         .collect()
 }
 

@@ -2,7 +2,7 @@
 
 use proc_macro2::TokenStream;
 use quote::{ToTokens as _, quote};
-use syn::{GenericParam, Ident, spanned::Spanned as _};
+use syn::{GenericParam, Ident, ext::IdentExt as _, spanned::Spanned as _};
 
 use super::{Expansion, at, fields::Field, list};
 use crate::common::item::variable;
@@ -16,7 +16,8 @@ impl Expansion<'_> {
         let view = self.view(fields);
         let transaction = self.transaction(fields);
         let transacting = self.transacting(fields);
-        quote!(#entry #writer #reader #view #transaction #transacting)
+        let client = self.client(fields);
+        quote!(#entry #writer #reader #view #transaction #transacting #client)
     }
 
     /// Generates the constructors `writer`, `reader` and `builder`.
@@ -326,6 +327,66 @@ impl Expansion<'_> {
                         #(#names,)*
                         __version,
                     }
+                }
+            }
+        }
+    }
+
+    /// Generates the client. Users name it as `Client<Store>`, so that it clashes with no type of their own.
+    fn client(&self, fields: &[Field]) -> TokenStream {
+        let Self {
+            root,
+            private,
+            store,
+            content,
+            ..
+        } = self;
+        let declared = &self.declared.ident;
+        let ident = Ident::new(&format!("__{}Client", declared.unraw()), declared.span());
+        let writer = self.derived_ident("Writer");
+        let reader = self.derived_ident("Reader");
+        let (parameters, arguments, conditions) = self.generics.split_for_impl();
+        let (_, _, replicated) = self.replicated.split_for_impl();
+        let doc = format!("Reads and writes the collections of [`{declared}`], without a replica.");
+        let of = quote!(#root::collections::CollectionClient);
+        let target = quote!(#root::collections::StoreClient);
+        let definition = self.with_fields(&ident, &of, fields, &quote!(__store: #target,), &doc);
+        let deref = self.deref(&ident, &target, &quote!(&self.__store));
+        let debug = quote!(::core::fmt::Debug::fmt(&self.__store, f));
+        let more = Ident::new("__store", ident.span());
+        let common = self.clone_and_debug(&ident, fields, &more, &debug);
+        let names = fields.iter().map(|field| &field.name);
+        let indices = 0..fields.len();
+        quote! {
+            #[doc(hidden)]
+            #definition
+            #deref
+            #common
+
+            #[automatically_derived]
+            #[allow(deprecated)]
+            impl #parameters #private::Connectable for #writer #arguments #conditions {
+                type Client = #ident #arguments;
+
+                // Only a crate that calls an inline function compiles it.
+                #[inline]
+                fn client(__store: #target) -> Self::Client {
+                    #ident {
+                        #(#names: #private::collection_client(&__store, #indices),)*
+                        __store,
+                    }
+                }
+            }
+
+            #[automatically_derived]
+            impl #parameters #root::collections::Connect for #store #replicated {
+                type Client = #ident #arguments;
+
+                fn connect(__network: &impl ::core::convert::AsRef<#root::groups::Groups>) -> Self::Client {
+                    #private::Entered::<#content>::builder::<#writer #arguments, #reader #arguments>(
+                        ::core::convert::AsRef::as_ref(__network),
+                    )
+                    .connect()
                 }
             }
         }

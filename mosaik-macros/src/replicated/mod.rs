@@ -182,7 +182,7 @@ impl<'a> Expansion<'a> {
     fn hints(&self) -> TokenStream {
         let private = &self.private;
         let advice = quote!(#private::checks::IsNoStore);
-        hints::for_group_functions(&self.store, &self.generics, &advice)
+        hints::for_group_functions(&["join", "observe"], &self.store, &self.generics, &advice)
     }
 
     /// Generates the submission for `join` and `observe`.

@@ -6,11 +6,37 @@ use quote::{ToTokens, quote};
 use super::{Expansion, fields::Field};
 
 impl Expansion<'_> {
-    /// Generates the constructors `writer`, `reader` and `builder`.
+    /// Generates the constructors `writer`, `reader`, `builder` and `connect`.
     pub(super) fn newtype(&self, field: &Field) -> TokenStream {
         let written = self.constructors(&field.ty);
         let checked = self.constructors(&self.stored(field));
-        quote!(#[cfg(doc)] #written #[cfg(not(doc))] #checked)
+        let connect = self.connect(field);
+        quote!(#[cfg(doc)] #written #[cfg(not(doc))] #checked #connect)
+    }
+
+    /// Implements `Connect`. The collection may hold private types. As the trait's parameter, it makes the whole
+    /// `impl` as private as those types, so that the associated type may name them.
+    fn connect(&self, field: &Field) -> TokenStream {
+        let Self {
+            root,
+            private,
+            store,
+            content,
+            ..
+        } = self;
+        let (parameters, _, conditions) = self.replicated.split_for_impl();
+        let ty = &field.ty;
+        let checked = self.stored(field);
+        quote! {
+            #[automatically_derived]
+            impl #parameters #root::collections::Connect<#ty> for #store #conditions {
+                type Client = #root::collections::CollectionClient<#checked>;
+
+                fn connect(__network: &impl ::core::convert::AsRef<#root::groups::Groups>) -> Self::Client {
+                    #private::client_of_one::<#content, #checked>(::core::convert::AsRef::as_ref(__network))
+                }
+            }
+        }
     }
 
     fn constructors(&self, ty: &impl ToTokens) -> TokenStream {

@@ -102,7 +102,8 @@ fn hints(service: &Service, options: &Options) -> TokenStream {
     }
     if let Some(own) = &service.own {
         let advice = quote!(#private::checks::IsGroup);
-        all.extend(for_group_functions(own, &generics, &advice));
+        let lacking = ["join", "observe", "connect"];
+        all.extend(for_group_functions(&lacking, own, &generics, &advice));
     }
     all
 }

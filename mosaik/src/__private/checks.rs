@@ -179,7 +179,7 @@ pub trait MarkedAsCall {}
 )]
 pub trait IsGroup {}
 
-/// No type implements this trait. Its message answers `join`, `observe` and `connect` on a store.
+/// No type implements this trait. Its message answers `join` and `observe` on a store.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is a store, and only a group has this function",
     label = "not a function of a store",

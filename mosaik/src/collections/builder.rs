@@ -3,26 +3,28 @@
 use std::fmt;
 
 use super::{
-    declared::{enter, only_reader},
+    client::store::{Connectable, StoreClient},
+    declared::{connect, enter, only_reader},
     replica::{Alone, Replica},
     store_layout::Stored,
 };
 use crate::groups::{Groups, Options, setters};
 
-/// Joins or observes a store and returns a handle.
+/// Joins, observes or connects to a store, and returns a handle.
 type Enter<H> = fn(&Groups, String, Options) -> H;
 
 /// Configures a store. Returned by the `builder` function of a collection or of a
 /// `#[mosaik::replicated]` struct.
 ///
 /// The options are the same as for a [group](crate::groups::Options).
-#[must_use = "call `writer` or `reader` to take part"]
+#[must_use = "call `writer`, `reader` or `connect` to take part"]
 pub struct Builder<W, R> {
     groups: Groups,
     name: String,
     options: Options,
     write: Enter<W>,
     read: Enter<R>,
+    connect: Enter<StoreClient>,
 }
 
 impl<W, R> Builder<W, R> {
@@ -42,16 +44,24 @@ impl<W, R> Builder<W, R> {
             name,
             |groups, name, options| C::writer(open::<C>(groups, name, options, true)),
             |groups, name, options| open::<C>(groups, name, options, false),
+            |groups, name, options| connect(groups.of::<Replica<Alone<C::State>>>(name), options),
         )
     }
 
-    pub(super) fn new(groups: &Groups, name: String, write: Enter<W>, read: Enter<R>) -> Self {
+    pub(super) fn new(
+        groups: &Groups,
+        name: String,
+        write: Enter<W>,
+        read: Enter<R>,
+        connect: Enter<StoreClient>,
+    ) -> Self {
         Self {
             groups: groups.clone(),
             name,
             options: Options::default(),
             write,
             read,
+            connect,
         }
     }
 
@@ -72,6 +82,31 @@ impl<W, R> Builder<W, R> {
     /// Follows the store as an observer, which never votes. Returns a read-only handle.
     pub fn reader(self) -> R {
         (self.read)(&self.groups, self.name, self.options)
+    }
+
+    /// Connects to the store as a [client](super::CollectionClient), which holds no replica.
+    ///
+    /// The relevant options are `command_timeout`, `fail_fast`, `key`, `ticket` and `member_ticket`. The key and the
+    /// tickets must match the members' settings.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # fn run(network: mosaik::Network, secret: String) {
+    /// use mosaik::collections::Map;
+    ///
+    /// let limits = Map::<String, u64>::builder(&network, "limits").key(secret).connect();
+    /// # }
+    /// ```
+    pub fn connect(self) -> W::Client
+    where
+        W: Connectable,
+    {
+        W::client(self.store_client())
+    }
+
+    pub(super) fn store_client(self) -> StoreClient {
+        (self.connect)(&self.groups, self.name, self.options)
     }
 }
 

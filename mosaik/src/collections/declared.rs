@@ -10,6 +10,7 @@ use mosaik_net::declare::{self, Declaration, GroupDecl, SchemaSource};
 
 use super::{
     builder::Builder,
+    client::store::StoreClient,
     handle::Handle,
     replica::{Layout, Replica, WRITE},
     store::Store,
@@ -108,6 +109,16 @@ pub(super) fn enter<L: Layout>(
     store
 }
 
+/// Connects to a store as a client.
+pub(super) fn connect<L: Layout>(
+    builder: GroupBuilder<Replica<L>>,
+    options: Options,
+) -> StoreClient {
+    let groups = builder.groups.clone();
+    let caller = builder.options(options).connect().caller();
+    StoreClient::new(&groups, caller, L::WRITES)
+}
+
 pub(super) fn store_of<L: Layout>(group: &Group<Replica<L>>) -> Store {
     group.beside(|replica| Store::new(group.without_state(), replica.published()))
 }
@@ -150,6 +161,7 @@ pub fn builder_of_one<D: DeclaredStore, C: Stored>(
         name,
         |groups, name, options| C::writer(open::<D, C>(groups, name, options, true)),
         |groups, name, options| open::<D, C>(groups, name, options, false),
+        |groups, name, options| connect(register::<D, Single<D, C>>(groups.of(name)), options),
     );
     builder.options(D::options())
 }
@@ -197,6 +209,7 @@ impl<D: DeclaredStore> Entered<D> {
             name,
             |groups, name, options| W::from(Self::enter(groups, name, options, true)),
             |groups, name, options| R::from(Self::enter(groups, name, options, false)),
+            |groups, name, options| connect(register::<D, Several<D>>(groups.of(name)), options),
         );
         builder.options(D::options())
     }

@@ -21,7 +21,7 @@ use super::{
     },
     store::Store,
 };
-use crate::groups::{GroupError, decode_all};
+use crate::groups::{GroupError, decode_all, layer::Caller};
 
 /// Reads and writes one collection of a store. Clones refer to the same collection.
 pub struct Handle<S, C> {
@@ -73,38 +73,8 @@ impl<S: State> Handle<S, S::Change> {
         self.store.snapshot().keep(self.index)
     }
 
-    /// Submits a write. The write is encoded before this function returns.
-    pub(super) fn write<T: Send + 'static>(
-        &self,
-        write: &S::Write,
-        answer: fn(S::Answer) -> Option<T>,
-    ) -> impl Future<Output = Result<T, GroupError>> + Send + use<S, T> {
-        let may = |len| check_item_size::<S>(write, len);
-        let finish = move |bytes: &[u8]| answer(decode_all(bytes)?).ok_or_else(mismatched_result);
-        self.store.group().call_if(self.write, write, &may, finish)
-    }
-
-    /// Submits the insert of one key under a lease, and returns whether the key was absent. A write that `claims` leaves
-    /// a present key alone.
-    pub(super) fn insert_leased(
-        &self,
-        lease: &Lease,
-        write: &S::Write,
-        claims: bool,
-    ) -> BoxFuture<'static, Result<bool, GroupError>> {
-        let caller = self.store.group().caller();
-        let command = caller.encode_call(self.write, write).and_then(|command| {
-            check_item_size::<S>(write, command.len() - size_of::<u64>())?;
-            Ok(command)
-        });
-        calls::insert(caller, command, lease.id(), claims)
-    }
-
-    /// Identifies a key of this collection among the updates that wait for their turn.
-    pub(super) fn footprint(&self, key: &impl Hash) -> u64 {
-        let mut hasher = DefaultHasher::new();
-        (self.write, key).hash(&mut hasher);
-        hasher.finish()
+    pub(super) fn writes(&self) -> Writes<S> {
+        Writes::new(self.store.group().caller(), self.write)
     }
 }
 
@@ -212,6 +182,58 @@ impl<S, C> fmt::Debug for Handle<S, C> {
     }
 }
 
+/// Sends one write to a collection, from a node with or without a replica.
+pub(super) struct Writes<S> {
+    caller: Caller,
+    /// The number of the collection's write command.
+    pub(super) number: u64,
+    state: PhantomData<fn() -> S>,
+}
+
+impl<S: State> Writes<S> {
+    pub(super) fn new(caller: Caller, number: u64) -> Self {
+        Self {
+            caller,
+            number,
+            state: PhantomData,
+        }
+    }
+
+    /// Submits a write. The write is encoded before this function returns.
+    pub(super) fn send<T: Send + 'static>(
+        self,
+        write: &S::Write,
+        answer: fn(S::Answer) -> Option<T>,
+    ) -> impl Future<Output = Result<T, GroupError>> + Send + use<S, T> {
+        let may = |len| check_item_size::<S>(write, len);
+        let finish = move |bytes: &[u8]| answer(decode_all(bytes)?).ok_or_else(mismatched_result);
+        self.caller.run_if(self.number, write, &may, finish)
+    }
+
+    /// Submits the insert of one key under a lease, and returns whether the key was absent. A write that `claims` leaves
+    /// a present key alone.
+    pub(super) fn insert_leased(
+        self,
+        lease: &Lease,
+        write: &S::Write,
+        claims: bool,
+    ) -> BoxFuture<'static, Result<bool, GroupError>> {
+        let command = self.caller.encode_call(self.number, write);
+        let command = command.and_then(|command| {
+            check_item_size::<S>(write, command.len() - size_of::<u64>())?;
+            Ok(command)
+        });
+        calls::insert(self.caller, command, lease.id(), claims)
+    }
+
+    /// Identifies a key of this collection among the updates that wait for their turn.
+    pub(super) fn footprint(&self, key: &impl Hash) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        (self.number, key).hash(&mut hasher);
+        hasher.finish()
+    }
+}
+
 fn mismatched_result() -> GroupError {
     GroupError::ResultEncoding("the result does not match the write".into())
 }
@@ -251,6 +273,7 @@ macro_rules! collection {
         use crate::collections::{
             Changes, Collection, Store, Stored,
             changes::feed,
+            handle::Writes,
             state::State,
             store_layout::{DraftOf, HandleOf},
             transaction::{Outcome, transact_alone},
@@ -410,6 +433,10 @@ macro_rules! collection {
                 O: Outcome,
             {
                 transact_alone::<$Type<$($($T),+)?>, _>(self.0.0.clone(), body)
+            }
+
+            fn writes(&self) -> Writes<$State> {
+                self.0.0.writes()
             }
         }
 

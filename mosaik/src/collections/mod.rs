@@ -17,6 +17,7 @@
 //! | [`Counter`] | `AtomicI64` | a number that is added to |
 //! | [`Lock`] | `Mutex` | one holder at a time, for as long as its lease lasts |
 //!
+//! A node that should hold no replica can [`Connect`] as a client, whose reads ask a member.
 //! A [`Lease`] ties keys of maps and sets to the life of a process.
 //!
 //! # Examples
@@ -58,6 +59,7 @@ mod any_state;
 mod builder;
 mod cell;
 mod changes;
+mod client;
 mod contention;
 mod counter;
 mod declared;
@@ -96,6 +98,9 @@ pub use crate::groups::turns::Hold;
 pub use builder::Builder;
 pub use cell::{Cell, CellChange, CellReader, CellView, CellWriter};
 pub use changes::Changes;
+pub use client::{Client, CollectionClient, Connect, Items, StoreClient};
+#[doc(hidden)]
+pub use client::{Connectable, client_of_one, collection_client};
 pub use counter::{Counter, CounterChange, CounterReader, CounterView, CounterWriter};
 pub(crate) use declared::layout_of;
 #[doc(hidden)]

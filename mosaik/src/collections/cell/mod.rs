@@ -1,12 +1,13 @@
 //! The replicated cell.
 
+mod client;
 pub(crate) mod state;
 pub(crate) mod transaction;
 
 use std::{fmt, marker::PhantomData, sync::Arc};
 
 use super::{
-    Builder, Value,
+    Builder, CollectionClient, Value,
     handle::{Handle, collection},
     state::{
         exchange::{self, Exchanged},
@@ -109,58 +110,6 @@ impl<T: Value> CellReader<T> {
 }
 
 impl<T: Value> CellWriter<T> {
-    /// Sets the value, whatever it was before. If the new value depends on the old one, use
-    /// [`update`](Self::update), so that no concurrent write is lost.
-    ///
-    /// `Ok` means that a majority of the voters has stored the write, and that reads on this node
-    /// see it.
-    ///
-    /// # Errors
-    ///
-    /// If [`GroupError::is_transient`] is true, nothing was written, and you can retry. After
-    /// [`GroupError::Timeout`], the write may still commit, so await its
-    /// [outcome](crate::groups::Pending::outcome) instead of repeating it.
-    /// [Errors and retries](crate::groups#errors-and-retries) covers the other errors.
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the future doesn't withdraw a write that was sent. It is applied at most once.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # async fn run(halted: mosaik::collections::CellWriter<bool>) -> anyhow::Result<()> {
-    /// halted.set(true).await?;
-    /// # Ok(()) }
-    /// ```
-    pub fn set(&self, value: T) -> impl Future<Output = Result<(), GroupError>> + Send + use<T> {
-        self.0
-            .0
-            .write(&CellWrite::Set(value), |answer| match answer {
-                CellWrote::Done => Some(()),
-                _ => None,
-            })
-    }
-
-    /// Sets the value and returns the previous value.
-    ///
-    /// # Errors
-    /// Same as [`set`](Self::set).
-    pub fn swap(
-        &self,
-        value: T,
-    ) -> impl Future<Output = Result<Option<T>, GroupError>> + Send + use<T> {
-        self.old(&CellWrite::Swap(value))
-    }
-
-    /// Removes and returns the value.
-    ///
-    /// # Errors
-    /// Same as [`set`](Self::set).
-    pub fn clear(&self) -> impl Future<Output = Result<Option<T>, GroupError>> + Send + use<T> {
-        self.old(&CellWrite::Clear)
-    }
-
     /// Sets the cell to `new` if its value equals `current`, where `None` means an empty cell.
     ///
     /// `Ok(Ok(previous))` means that the exchange is committed, and `Ok(Err(actual))` that the
@@ -242,7 +191,7 @@ impl<T: Value> CellWriter<T> {
         let this = self.clone();
         async move {
             this.load().await?;
-            let footprint = this.0.0.footprint(&());
+            let footprint = this.writes().footprint(&());
             let find = |cell: &CellState<T>| cell.get().cloned();
             let exchange = |seen, new: &_| this.exchange(seen, new);
             this.0
@@ -251,30 +200,96 @@ impl<T: Value> CellWriter<T> {
                 .await
         }
     }
-
-    fn exchange(
-        &self,
-        current: Option<Mark>,
-        new: &Option<T>,
-    ) -> impl Future<Output = Result<Exchanged<T>, GroupError>> + Send + use<T> {
-        let new = new.clone();
-        let write = CellWrite::CompareExchange { current, new };
-        self.0.0.write(&write, |answer| match answer {
-            CellWrote::Exchanged(exchanged) => Some(exchanged),
-            _ => None,
-        })
-    }
-
-    fn old(
-        &self,
-        write: &CellWrite<T>,
-    ) -> impl Future<Output = Result<Option<T>, GroupError>> + Send + use<T> {
-        self.0.0.write(write, |answer| match answer {
-            CellWrote::Old(old) => Some(old),
-            _ => None,
-        })
-    }
 }
+
+/// Generates the writes that a writer and a client share.
+macro_rules! writes {
+    ($Handle:ty) => {
+        impl<T: Value> $Handle {
+            /// Sets the value, whatever it was before. If the new value depends on the old one, use
+            /// [`update`](Self::update), so that no concurrent write is lost.
+            ///
+            /// `Ok` means that a majority of the voters has stored the write, and that reads on this node
+            /// see it.
+            ///
+            /// # Errors
+            ///
+            /// If [`GroupError::is_transient`] is true, nothing was written, and you can retry. After
+            /// [`GroupError::Timeout`], the write may still commit, so await its
+            /// [outcome](crate::groups::Pending::outcome) instead of repeating it.
+            /// [Errors and retries](crate::groups#errors-and-retries) covers the other errors.
+            ///
+            /// # Cancel safety
+            ///
+            /// Dropping the future doesn't withdraw a write that was sent. It is applied at most once.
+            ///
+            /// # Examples
+            ///
+            /// ```no_run
+            /// # async fn run(halted: mosaik::collections::CellWriter<bool>) -> anyhow::Result<()> {
+            /// halted.set(true).await?;
+            /// # Ok(()) }
+            /// ```
+            pub fn set(
+                &self,
+                value: T,
+            ) -> impl Future<Output = Result<(), GroupError>> + Send + use<T> {
+                self.writes()
+                    .send(&CellWrite::Set(value), |answer| match answer {
+                        CellWrote::Done => Some(()),
+                        _ => None,
+                    })
+            }
+
+            /// Sets the value and returns the previous value.
+            ///
+            /// # Errors
+            /// Same as [`set`](Self::set).
+            pub fn swap(
+                &self,
+                value: T,
+            ) -> impl Future<Output = Result<Option<T>, GroupError>> + Send + use<T> {
+                self.old(&CellWrite::Swap(value))
+            }
+
+            /// Removes and returns the value.
+            ///
+            /// # Errors
+            /// Same as [`set`](Self::set).
+            pub fn clear(
+                &self,
+            ) -> impl Future<Output = Result<Option<T>, GroupError>> + Send + use<T> {
+                self.old(&CellWrite::Clear)
+            }
+
+            fn exchange(
+                &self,
+                current: Option<Mark>,
+                new: &Option<T>,
+            ) -> impl Future<Output = Result<Exchanged<T>, GroupError>> + Send + use<T> {
+                let new = new.clone();
+                let write = CellWrite::CompareExchange { current, new };
+                self.writes().send(&write, |answer| match answer {
+                    CellWrote::Exchanged(exchanged) => Some(exchanged),
+                    _ => None,
+                })
+            }
+
+            fn old(
+                &self,
+                write: &CellWrite<T>,
+            ) -> impl Future<Output = Result<Option<T>, GroupError>> + Send + use<T> {
+                self.writes().send(write, |answer| match answer {
+                    CellWrote::Old(old) => Some(old),
+                    _ => None,
+                })
+            }
+        }
+    };
+}
+
+writes!(CellWriter<T>);
+writes!(CollectionClient<Cell<T>>);
 
 impl<T: Value> CellView<T> {
     /// Returns the value, or `None` if the cell was empty.

@@ -1,12 +1,13 @@
 //! The replicated counter.
 
+mod client;
 pub(crate) mod state;
 pub(crate) mod transaction;
 
 use std::sync::Arc;
 
 use super::{
-    Builder,
+    Builder, CollectionClient,
     handle::{Handle, collection},
 };
 use crate::groups::GroupError;
@@ -97,56 +98,65 @@ impl CounterReader {
     }
 }
 
-impl CounterWriter {
-    /// Adds a number, which may be negative, and returns the sum after this addition.
-    ///
-    /// `Ok` means that a majority of the voters has stored the write, and that reads on this node
-    /// see it.
-    ///
-    /// # Errors
-    ///
-    /// If [`GroupError::is_transient`] is true, nothing was written, and you can retry. After
-    /// [`GroupError::Timeout`], the write may still commit, so await its
-    /// [outcome](crate::groups::Pending::outcome) instead of repeating it.
-    /// [Errors and retries](crate::groups#errors-and-retries) covers the other errors.
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the future doesn't withdraw a write that was sent. It is applied at most once.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # async fn run(orders: mosaik::collections::CounterWriter) -> anyhow::Result<()> {
-    /// let order_number = orders.add(1).await?;
-    /// # Ok(()) }
-    /// ```
-    #[doc(alias = "increment")]
-    pub fn add(
-        &self,
-        number: i128,
-    ) -> impl Future<Output = Result<i128, GroupError>> + Send + use<> {
-        self.write(&CounterWrite::Add(number))
-    }
+/// Generates the writes that a writer and a client share.
+macro_rules! writes {
+    ($Handle:ty) => {
+        impl $Handle {
+            /// Adds a number, which may be negative, and returns the sum after this addition.
+            ///
+            /// `Ok` means that a majority of the voters has stored the write, and that reads on this node
+            /// see it.
+            ///
+            /// # Errors
+            ///
+            /// If [`GroupError::is_transient`] is true, nothing was written, and you can retry. After
+            /// [`GroupError::Timeout`], the write may still commit, so await its
+            /// [outcome](crate::groups::Pending::outcome) instead of repeating it.
+            /// [Errors and retries](crate::groups#errors-and-retries) covers the other errors.
+            ///
+            /// # Cancel safety
+            ///
+            /// Dropping the future doesn't withdraw a write that was sent. It is applied at most once.
+            ///
+            /// # Examples
+            ///
+            /// ```no_run
+            /// # async fn run(orders: mosaik::collections::CounterWriter) -> anyhow::Result<()> {
+            /// let order_number = orders.add(1).await?;
+            /// # Ok(()) }
+            /// ```
+            #[doc(alias = "increment")]
+            pub fn add(
+                &self,
+                number: i128,
+            ) -> impl Future<Output = Result<i128, GroupError>> + Send + use<> {
+                self.write(&CounterWrite::Add(number))
+            }
 
-    /// Sets the counter and returns its previous value.
-    ///
-    /// # Errors
-    /// Same as [`add`](Self::add).
-    pub fn swap(
-        &self,
-        number: i128,
-    ) -> impl Future<Output = Result<i128, GroupError>> + Send + use<> {
-        self.write(&CounterWrite::Swap(number))
-    }
+            /// Sets the counter and returns its previous value.
+            ///
+            /// # Errors
+            /// Same as [`add`](Self::add).
+            pub fn swap(
+                &self,
+                number: i128,
+            ) -> impl Future<Output = Result<i128, GroupError>> + Send + use<> {
+                self.write(&CounterWrite::Swap(number))
+            }
 
-    fn write(
-        &self,
-        write: &CounterWrite,
-    ) -> impl Future<Output = Result<i128, GroupError>> + Send + use<> {
-        self.0.0.write(write, |CounterWrote(number)| Some(number))
-    }
+            fn write(
+                &self,
+                write: &CounterWrite,
+            ) -> impl Future<Output = Result<i128, GroupError>> + Send + use<> {
+                self.writes()
+                    .send(write, |CounterWrote(number)| Some(number))
+            }
+        }
+    };
 }
+
+writes!(CounterWriter);
+writes!(CollectionClient<Counter>);
 
 impl CounterView {
     /// Returns the value at the time of the view.

@@ -6,48 +6,58 @@ use futures::FutureExt as _;
 use mosaik_base::rt;
 use tracing::debug;
 
-use super::{LockWriter, acquire::acquire};
-use crate::collections::lease::Leasing;
+use super::{Lock, LockWriter, acquire::acquire};
+use crate::collections::{CollectionClient, lease::Leasing};
 use crate::groups::{
     GroupError, Supervised, When,
     turns::{Body, Hold, Turn, TurnTask},
 };
 
 /// The lease of [`LockWriter::hold`].
-pub(crate) const LEASE: Duration = Duration::from_secs(10);
+const LEASE: Duration = Duration::from_secs(10);
 /// The least delay before an unavailable store is asked again.
 const RETRY: Duration = Duration::from_millis(100);
 
+/// Generates the methods that a writer and a client share.
+macro_rules! holds {
+    ($Handle:ty) => {
+        impl $Handle {
+            /// Waits for the lock again and again, and runs `task` while this node holds it. The lease is 10 seconds.
+            ///
+            /// The task's future is dropped as soon as the lock is [lost](super::LockGuard::lost). If the task returns `Ok`,
+            /// the node keeps the lock. Each later holder runs its own task.
+            ///
+            /// If the task fails or panics, the node releases the lock, and queues again after a back-off from 100 ms
+            /// to 10 s. The node also releases the lock when it shuts down, or when the result is dropped. It first waits for a
+            /// task that blocks its thread or has an open [step](crate::groups::TaskControl::step).
+            #[track_caller]
+            pub fn hold<F>(&self, task: impl Fn(Hold) -> F + Send + Sync + 'static) -> Supervised
+            where
+                F: Future<Output = anyhow::Result<()>> + Send + 'static,
+            {
+                self.hold_with_lease(LEASE, task)
+            }
+
+            /// Like [`hold`](Self::hold). If this node dies, another node takes over after `lease`.
+            #[track_caller]
+            pub fn hold_with_lease<F>(
+                &self,
+                lease: Duration,
+                task: impl Fn(Hold) -> F + Send + Sync + 'static,
+            ) -> Supervised
+            where
+                F: Future<Output = anyhow::Result<()>> + Send + 'static,
+            {
+                self.supervise(lease, Arc::new(move |hold| task(hold).boxed()))
+            }
+        }
+    };
+}
+
+holds!(LockWriter);
+holds!(CollectionClient<Lock>);
+
 impl LockWriter {
-    /// Waits for the lock again and again, and runs `task` while this node holds it. The lease is 10 seconds.
-    ///
-    /// The task's future is dropped as soon as the lock is [lost](super::LockGuard::lost). If the task returns `Ok`,
-    /// the node keeps the lock. Each later holder runs its own task.
-    ///
-    /// If the task fails or panics, the node releases the lock, and queues again after a back-off from 100 ms
-    /// to 10 s. The node also releases the lock when it shuts down, or when the result is dropped. It first waits for a
-    /// task that blocks its thread or has an open [step](crate::groups::TaskControl::step).
-    #[track_caller]
-    pub fn hold<F>(&self, task: impl Fn(Hold) -> F + Send + Sync + 'static) -> Supervised
-    where
-        F: Future<Output = anyhow::Result<()>> + Send + 'static,
-    {
-        self.hold_with_lease(LEASE, task)
-    }
-
-    /// Like [`hold`](Self::hold). If this node dies, another node takes over after `lease`.
-    #[track_caller]
-    pub fn hold_with_lease<F>(
-        &self,
-        lease: Duration,
-        task: impl Fn(Hold) -> F + Send + Sync + 'static,
-    ) -> Supervised
-    where
-        F: Future<Output = anyhow::Result<()>> + Send + 'static,
-    {
-        self.supervise(lease, Arc::new(move |hold| task(hold).boxed()))
-    }
-
     #[track_caller]
     fn supervise(&self, lease: Duration, body: Arc<Body>) -> Supervised {
         let task = turn_task(self.leasing(), self.0.0.number(), lease, body);
@@ -55,14 +65,17 @@ impl LockWriter {
     }
 }
 
+impl CollectionClient<Lock> {
+    #[track_caller]
+    fn supervise(&self, lease: Duration, body: Arc<Body>) -> Supervised {
+        let task = turn_task(self.leasing(), self.remote.number(), lease, body);
+        task.start_in(self.remote.node(), &self.remote.caller().shared)
+    }
+}
+
 /// Describes a task that runs under the lock whose write command has this `number`.
 #[track_caller]
-pub(crate) fn turn_task(
-    leasing: Leasing,
-    number: u64,
-    lease: Duration,
-    body: Arc<Body>,
-) -> TurnTask {
+fn turn_task(leasing: Leasing, number: u64, lease: Duration, body: Arc<Body>) -> TurnTask {
     TurnTask {
         name: format!("the lock task at {}", Location::caller()),
         declared: None,

@@ -1,8 +1,9 @@
 //! The replicated lock.
 
-pub(crate) mod acquire;
+mod acquire;
+mod client;
 mod guard;
-pub(crate) mod hold;
+mod hold;
 pub(crate) mod state;
 pub(crate) mod transaction;
 
@@ -14,7 +15,7 @@ use serde::Deserialize;
 
 pub use self::guard::LockGuard;
 use super::{
-    Builder,
+    Builder, CollectionClient,
     handle::{Handle, collection},
 };
 use crate::groups::GroupError;
@@ -160,95 +161,106 @@ impl LockView {
     }
 }
 
-impl LockWriter {
-    /// Joins the lock's queue, and waits until all earlier callers have had their turn.
-    ///
-    /// `Ok` means that the store has committed this node as the holder. The guard renews the lease
-    /// in the background, but if the node is cut off for longer than `lease`, the lock becomes
-    /// free, so watch [`LockGuard::lost`]. For a task that should always run on some node, prefer
-    /// [`hold`](Self::hold), which does that for you.
-    ///
-    /// This method waits without a deadline, both for other holders and for a command in flight.
-    /// On return, two thirds of the lease are left, even after a long wait such as for the store to
-    /// be founded. Less is left only if every response of the group takes more than a third of the
-    /// lease. If this node is cut off for some seconds while it waits, it loses its place, and joins the
-    /// queue again at the end.
-    ///
-    /// # Errors
-    ///
-    /// See [`GroupError`]. Never returns [`GroupError::Timeout`], but returns
-    /// [`GroupError::Unavailable`] if there is no leader. If the group takes longer to respond than
-    /// the lease lasts, returns [`GroupError::Busy`]: choose a longer lease.
-    ///
-    /// # Cancel safety
-    ///
-    /// This method is cancel safe. Dropping the future leaves the queue, and releases the lock if it
-    /// has just been granted.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # async fn run(lock: mosaik::collections::LockWriter) -> anyhow::Result<()> {
-    /// # async fn settle(token: u64) {}
-    /// let guard = lock.acquire(std::time::Duration::from_secs(10)).await?;
-    /// tokio::select! {
-    ///     () = guard.lost() => anyhow::bail!("lost the lock"),
-    ///     () = settle(guard.token()) => {}
-    /// }
-    /// # Ok(()) }
-    /// ```
-    pub fn acquire(&self, lease: Duration) -> BoxFuture<'static, Result<LockGuard, GroupError>> {
-        acquire::acquire(self.leasing(), self.0.0.number(), lease).boxed()
-    }
+/// Generates the writes that a writer and a client share.
+macro_rules! writes {
+    ($Handle:ty) => {
+        impl $Handle {
+            /// Joins the lock's queue, and waits until all earlier callers have had their turn.
+            ///
+            /// `Ok` means that the store has committed this node as the holder. The guard renews the lease
+            /// in the background, but if the node is cut off for longer than `lease`, the lock becomes
+            /// free, so watch [`LockGuard::lost`]. For a task that should always run on some node, prefer
+            /// [`hold`](Self::hold), which does that for you.
+            ///
+            /// This method waits without a deadline, both for other holders and for a command in flight.
+            /// On return, two thirds of the lease are left, even after a long wait such as for the store to
+            /// be founded. Less is left only if every response of the group takes more than a third of the
+            /// lease. If this node is cut off for some seconds while it waits, it loses its place, and joins the
+            /// queue again at the end.
+            ///
+            /// # Errors
+            ///
+            /// See [`GroupError`]. Never returns [`GroupError::Timeout`], but returns
+            /// [`GroupError::Unavailable`] if there is no leader. If the group takes longer to respond than
+            /// the lease lasts, returns [`GroupError::Busy`]: choose a longer lease.
+            ///
+            /// # Cancel safety
+            ///
+            /// This method is cancel safe. Dropping the future leaves the queue, and releases the lock if it
+            /// has just been granted.
+            ///
+            /// # Examples
+            ///
+            /// ```no_run
+            /// # async fn run(lock: mosaik::collections::LockWriter) -> anyhow::Result<()> {
+            /// # async fn settle(token: u64) {}
+            /// let guard = lock.acquire(std::time::Duration::from_secs(10)).await?;
+            /// tokio::select! {
+            ///     () = guard.lost() => anyhow::bail!("lost the lock"),
+            ///     () = settle(guard.token()) => {}
+            /// }
+            /// # Ok(()) }
+            /// ```
+            pub fn acquire(
+                &self,
+                lease: Duration,
+            ) -> BoxFuture<'static, Result<LockGuard, GroupError>> {
+                acquire::acquire(self.leasing(), self.writes().number, lease).boxed()
+            }
 
-    /// Like [`acquire`](Self::acquire), but never joins the queue. The inner
-    /// error is the current holder. This method still waits for the result of its command without a
-    /// deadline.
-    ///
-    /// # Errors
-    ///
-    /// Same as [`acquire`](Self::acquire).
-    ///
-    /// # Cancel safety
-    ///
-    /// This method is cancel safe. If the command still acquires the lock, the lock is released
-    /// again.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # async fn run(lock: mosaik::collections::LockWriter) -> anyhow::Result<()> {
-    /// match lock.try_acquire(std::time::Duration::from_secs(10)).await? {
-    ///     Ok(guard) => println!("acquired with token {}", guard.token()),
-    ///     Err(holder) => println!("held by {}", holder.peer),
-    /// }
-    /// # Ok(()) }
-    /// ```
-    pub fn try_acquire(
-        &self,
-        lease: Duration,
-    ) -> BoxFuture<'static, Result<Result<LockGuard, LockHolder>, GroupError>> {
-        acquire::try_acquire(self.leasing(), self.0.0.number(), lease).boxed()
-    }
+            /// Like [`acquire`](Self::acquire), but never joins the queue. The inner
+            /// error is the current holder. This method still waits for the result of its command without a
+            /// deadline.
+            ///
+            /// # Errors
+            ///
+            /// Same as [`acquire`](Self::acquire).
+            ///
+            /// # Cancel safety
+            ///
+            /// This method is cancel safe. If the command still acquires the lock, the lock is released
+            /// again.
+            ///
+            /// # Examples
+            ///
+            /// ```no_run
+            /// # async fn run(lock: mosaik::collections::LockWriter) -> anyhow::Result<()> {
+            /// match lock.try_acquire(std::time::Duration::from_secs(10)).await? {
+            ///     Ok(guard) => println!("acquired with token {}", guard.token()),
+            ///     Err(holder) => println!("held by {}", holder.peer),
+            /// }
+            /// # Ok(()) }
+            /// ```
+            pub fn try_acquire(
+                &self,
+                lease: Duration,
+            ) -> BoxFuture<'static, Result<Result<LockGuard, LockHolder>, GroupError>> {
+                acquire::try_acquire(self.leasing(), self.writes().number, lease).boxed()
+            }
 
-    /// Releases the lock on behalf of the holder with this token. Returns whether the lock was held
-    /// with the token. The holder's lease ends too, and the next waiter gets the lock.
-    ///
-    /// An operator can use this when the holder is known to be gone permanently. A live holder sees
-    /// the lock as [lost](LockGuard::lost) once its node applies the revocation.
-    ///
-    /// # Errors
-    /// See [`GroupError`]. After [`GroupError::Timeout`] the write is still in flight.
-    pub fn revoke(
-        &self,
-        token: u64,
-    ) -> impl Future<Output = Result<bool, GroupError>> + Send + use<> {
-        self.0.0.write(&LockWrite::Release { token }, was_held)
-    }
+            /// Releases the lock on behalf of the holder with this token. Returns whether the lock was held
+            /// with the token. The holder's lease ends too, and the next waiter gets the lock.
+            ///
+            /// An operator can use this when the holder is known to be gone permanently. A live holder sees
+            /// the lock as [lost](LockGuard::lost) once its node applies the revocation.
+            ///
+            /// # Errors
+            /// See [`GroupError`]. After [`GroupError::Timeout`] the write is still in flight.
+            pub fn revoke(
+                &self,
+                token: u64,
+            ) -> impl Future<Output = Result<bool, GroupError>> + Send + use<> {
+                self.writes().send(&LockWrite::Release { token }, was_held)
+            }
+        }
+    };
 }
 
+writes!(LockWriter);
+writes!(CollectionClient<Lock>);
+
 /// Extracts from a write's result whether the lock was held with the write's token.
-pub(crate) fn was_held(answer: LockWrote) -> Option<bool> {
+fn was_held(answer: LockWrote) -> Option<bool> {
     match answer {
         LockWrote::Was(was_held) => Some(was_held),
         LockWrote::Held(..) => None,

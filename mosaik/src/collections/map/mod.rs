@@ -1,5 +1,6 @@
 //! The replicated map.
 
+mod client;
 mod range;
 pub(crate) mod state;
 pub(crate) mod transaction;
@@ -15,7 +16,7 @@ use std::{
 use futures::{FutureExt as _, future::BoxFuture};
 
 use super::{
-    Builder, Key, Lease, Value,
+    Builder, CollectionClient, Key, Lease, Value,
     handle::{Handle, collection},
     state::{
         exchange::{self, Exchanged},
@@ -265,6 +266,172 @@ macro_rules! map {
         }
 
         impl<K: Key, V: Value> $Writer<K, V> {
+            /// Sets a key to `new` if its value equals `current`, where `None` means an absent key.
+            ///
+            /// `Ok(Ok(previous))` means that the exchange is committed, and `Ok(Err(actual))` that
+            /// the value differed and nothing was written. To compute the new value from the old
+            /// one, prefer [`update`](Self::update), which retries for you.
+            ///
+            /// Values are compared with `PartialEq`, so an expected `NaN` never matches.
+            ///
+            /// # Errors
+            ///
+            /// Same as [`insert`](Self::insert). After a timeout, the
+            /// [outcome](crate::groups::Pending::outcome) has the type of the inner `Result`. If
+            /// the exchange needs a retry, the outcome is [`GroupError::Contended`] and nothing was
+            /// written.
+            ///
+            /// # Cancel safety
+            ///
+            /// Dropping the future doesn't withdraw a write that was sent. It is applied at most
+            /// once.
+            ///
+            /// # Examples
+            ///
+            /// ```no_run
+            /// # async fn run(owners: mosaik::collections::MapWriter<u64, String>) -> anyhow::Result<()> {
+            /// match owners.compare_exchange(17, None, Some("alice".into())).await? {
+            ///     Ok(_) => println!("claimed"),
+            ///     Err(owner) => println!("already claimed by {owner:?}"),
+            /// }
+            /// # Ok(()) }
+            /// ```
+            #[doc(alias("cas", "compare_and_swap"))]
+            pub fn compare_exchange(
+                &self,
+                key: K,
+                current: Option<V>,
+                new: Option<V>,
+            ) -> impl Future<Output = Result<Result<Option<V>, Option<V>>, GroupError>> + Send + use<K, V>
+            where
+                V: PartialEq,
+            {
+                let this = self.clone();
+                async move {
+                    this.load().await?;
+                    let guess = |map: &_, origin| {
+                        exchange::guess(MapState::get(map, &key), origin, current.as_ref())
+                    };
+                    let guess = this.0.0.read_with_origin(guess);
+                    let exchange = |guess| this.exchange(&key, guess, &new);
+                    this.0.0.exchange_value(guess, current, exchange).await
+                }
+            }
+
+            /// Replaces a key's value with the result of `update` and returns the new value. `None`
+            /// means an absent key.
+            ///
+            /// If another writer changes the value first, `update` is called again. The number of
+            /// retries is unlimited. After a conflict, this node's updates of the key take turns.
+            ///
+            /// `Ok` means that a majority of the voters has stored the write, and that reads on
+            /// this node see it.
+            ///
+            /// # Errors
+            ///
+            /// Fails as [`insert`](Self::insert) does. After a timeout, the
+            /// [outcome](crate::groups::Pending::outcome) is the new value, or
+            /// [`GroupError::Contended`] if another writer came first and nothing was written.
+            ///
+            /// # Cancel safety
+            ///
+            /// Dropping the future doesn't withdraw a write that was sent. It is applied at most
+            /// once.
+            ///
+            /// # Examples
+            ///
+            /// ```no_run
+            /// # async fn run(volumes: mosaik::collections::MapWriter<String, u64>) -> anyhow::Result<()> {
+            /// volumes.update("ETH".into(), |volume| Some(volume.unwrap_or(&0) + 5)).await?;
+            /// # Ok(()) }
+            /// ```
+            pub fn update<F>(
+                &self,
+                key: K,
+                update: F,
+            ) -> impl Future<Output = Result<Option<V>, GroupError>> + Send + use<K, V, F>
+            where
+                F: FnMut(Option<&V>) -> Option<V> + Send,
+            {
+                let this = self.clone();
+                async move {
+                    this.load().await?;
+                    let footprint = this.writes().footprint(&key);
+                    let find = |map: &$State<K, V>| map.get(&key).cloned();
+                    let exchange = |seen, new: &_| this.exchange(&key, seen, new);
+                    this.0.0.update_value(footprint, find, update, exchange).await
+                }
+            }
+        }
+
+        impl<K: Key, V: Value> $View<K, V> {
+            /// The value at a key.
+            pub fn get(&self, key: &K) -> Option<&V> {
+                self.0.get(key).map(Stamped::value)
+            }
+
+            /// Whether the map contains the key.
+            pub fn contains_key(&self, key: &K) -> bool {
+                self.0.contains_key(key)
+            }
+
+            /// Returns when a key [expires](MapWriter::insert_for), by the group's clock. Returns
+            /// `None` if the key is absent or never expires.
+            pub fn expires_at(&self, key: &K) -> Option<SystemTime> {
+                self.0.end_of(key).and_then(moment)
+            }
+
+            /// Number of keys.
+            pub fn len(&self) -> usize {
+                self.0.len()
+            }
+
+            /// Whether there are no keys.
+            pub fn is_empty(&self) -> bool {
+                self.0.is_empty()
+            }
+
+            /// All entries, in the map's own order.
+            pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
+                self.0.iter().map(|(key, value)| (key, value.value()))
+            }
+
+            /// All keys, in the map's own order.
+            pub fn keys(&self) -> impl Iterator<Item = &K> {
+                self.iter().map(|(key, _)| key)
+            }
+
+            /// All values, in the order of [`keys`](Self::keys).
+            pub fn values(&self) -> impl Iterator<Item = &V> {
+                self.iter().map(|(_, value)| value)
+            }
+
+            /// All entries, by ascending key.
+            pub fn ascending(&self) -> impl ExactSizeIterator<Item = (&K, &V)> {
+                self.0.ascending().map(|(key, value)| (key, value.value()))
+            }
+        }
+
+        impl<K: Key + fmt::Debug, V: Value + fmt::Debug> fmt::Debug for $View<K, V> {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.debug_map().entries(self.ascending()).finish()
+            }
+        }
+    };
+}
+
+map!(MapWriter, MapReader, MapView, MapState);
+map!(
+    SortedMapWriter,
+    SortedMapReader,
+    SortedMapView,
+    SortedMapState
+);
+
+/// Generates the writes that a writer and a client share.
+macro_rules! writes {
+    ($Handle:ty) => {
+        impl<K: Key, V: Value> $Handle {
             /// Inserts a value and returns the key's previous value.
             ///
             /// `Ok` means that a majority of the voters has stored the write, and that reads on
@@ -387,7 +554,8 @@ macro_rules! map {
                 key: K,
                 value: V,
             ) -> BoxFuture<'static, Result<bool, GroupError>> {
-                self.0.0.insert_leased(lease, &MapWrite::Insert(key, value), false)
+                self.writes()
+                    .insert_leased(lease, &MapWrite::Insert(key, value), false)
             }
 
             /// Like [`insert_with`](Self::insert_with), but only if the key is absent.
@@ -420,7 +588,8 @@ macro_rules! map {
                 key: K,
                 value: V,
             ) -> BoxFuture<'static, Result<bool, GroupError>> {
-                self.0.0.insert_leased(lease, &MapWrite::Insert(key, value), true)
+                self.writes()
+                    .insert_leased(lease, &MapWrite::Insert(key, value), true)
             }
 
             /// Removes a key and returns its value. If several nodes remove the same entry, only
@@ -457,103 +626,6 @@ macro_rules! map {
                 self.old(&MapWrite::Remove(key))
             }
 
-            /// Sets a key to `new` if its value equals `current`, where `None` means an absent key.
-            ///
-            /// `Ok(Ok(previous))` means that the exchange is committed, and `Ok(Err(actual))` that
-            /// the value differed and nothing was written. To compute the new value from the old
-            /// one, prefer [`update`](Self::update), which retries for you.
-            ///
-            /// Values are compared with `PartialEq`, so an expected `NaN` never matches.
-            ///
-            /// # Errors
-            ///
-            /// Same as [`insert`](Self::insert). After a timeout, the
-            /// [outcome](crate::groups::Pending::outcome) has the type of the inner `Result`. If
-            /// the exchange needs a retry, the outcome is [`GroupError::Contended`] and nothing was
-            /// written.
-            ///
-            /// # Cancel safety
-            ///
-            /// Dropping the future doesn't withdraw a write that was sent. It is applied at most
-            /// once.
-            ///
-            /// # Examples
-            ///
-            /// ```no_run
-            /// # async fn run(owners: mosaik::collections::MapWriter<u64, String>) -> anyhow::Result<()> {
-            /// match owners.compare_exchange(17, None, Some("alice".into())).await? {
-            ///     Ok(_) => println!("claimed"),
-            ///     Err(owner) => println!("already claimed by {owner:?}"),
-            /// }
-            /// # Ok(()) }
-            /// ```
-            #[doc(alias("cas", "compare_and_swap"))]
-            pub fn compare_exchange(
-                &self,
-                key: K,
-                current: Option<V>,
-                new: Option<V>,
-            ) -> impl Future<Output = Result<Result<Option<V>, Option<V>>, GroupError>> + Send + use<K, V>
-            where
-                V: PartialEq,
-            {
-                let this = self.clone();
-                async move {
-                    this.load().await?;
-                    let guess = |map: &_, origin| {
-                        exchange::guess(MapState::get(map, &key), origin, current.as_ref())
-                    };
-                    let guess = this.0.0.read_with_origin(guess);
-                    let exchange = |guess| this.exchange(&key, guess, &new);
-                    this.0.0.exchange_value(guess, current, exchange).await
-                }
-            }
-
-            /// Replaces a key's value with the result of `update` and returns the new value. `None`
-            /// means an absent key.
-            ///
-            /// If another writer changes the value first, `update` is called again. The number of
-            /// retries is unlimited. After a conflict, this node's updates of the key take turns.
-            ///
-            /// `Ok` means that a majority of the voters has stored the write, and that reads on
-            /// this node see it.
-            ///
-            /// # Errors
-            ///
-            /// Fails as [`insert`](Self::insert) does. After a timeout, the
-            /// [outcome](crate::groups::Pending::outcome) is the new value, or
-            /// [`GroupError::Contended`] if another writer came first and nothing was written.
-            ///
-            /// # Cancel safety
-            ///
-            /// Dropping the future doesn't withdraw a write that was sent. It is applied at most
-            /// once.
-            ///
-            /// # Examples
-            ///
-            /// ```no_run
-            /// # async fn run(volumes: mosaik::collections::MapWriter<String, u64>) -> anyhow::Result<()> {
-            /// volumes.update("ETH".into(), |volume| Some(volume.unwrap_or(&0) + 5)).await?;
-            /// # Ok(()) }
-            /// ```
-            pub fn update<F>(
-                &self,
-                key: K,
-                update: F,
-            ) -> impl Future<Output = Result<Option<V>, GroupError>> + Send + use<K, V, F>
-            where
-                F: FnMut(Option<&V>) -> Option<V> + Send,
-            {
-                let this = self.clone();
-                async move {
-                    this.load().await?;
-                    let footprint = this.0.0.footprint(&key);
-                    let find = |map: &$State<K, V>| map.get(&key).cloned();
-                    let exchange = |seen, new: &_| this.exchange(&key, seen, new);
-                    this.0.0.update_value(footprint, find, update, exchange).await
-                }
-            }
-
             /// Inserts entries atomically. Returns the number of new keys.
             ///
             /// The entries travel as one write, so prefer this to awaiting `insert` in a loop. `Ok`
@@ -581,7 +653,8 @@ macro_rules! map {
                 &self,
                 entries: I,
             ) -> BoxFuture<'static, Result<u64, GroupError>> {
-                self.count(&MapWrite::Extend(entries.into_iter().collect())).boxed()
+                self.count(&MapWrite::Extend(entries.into_iter().collect()))
+                    .boxed()
             }
 
             /// Removes keys atomically. Returns the number removed.
@@ -592,7 +665,8 @@ macro_rules! map {
                 &self,
                 keys: I,
             ) -> BoxFuture<'static, Result<u64, GroupError>> {
-                self.count(&MapWrite::RemoveMany(keys.into_iter().collect())).boxed()
+                self.count(&MapWrite::RemoveMany(keys.into_iter().collect()))
+                    .boxed()
             }
 
             /// Removes the keys in a range. Returns the number removed.
@@ -636,7 +710,7 @@ macro_rules! map {
                 let key = key.clone();
                 let new = new.clone();
                 let write = MapWrite::CompareExchange { key, current, new };
-                self.0.0.write(&write, |answer| match answer {
+                self.writes().send(&write, |answer| match answer {
                     MapWrote::Exchanged(exchanged) => Some(exchanged),
                     _ => None,
                 })
@@ -646,7 +720,7 @@ macro_rules! map {
                 &self,
                 write: &MapWrite<K, V>,
             ) -> impl Future<Output = Result<Option<V>, GroupError>> + Send + use<K, V> {
-                self.0.0.write(write, |answer| match answer {
+                self.writes().send(write, |answer| match answer {
                     MapWrote::Old(old) => Some(old),
                     _ => None,
                 })
@@ -656,76 +730,19 @@ macro_rules! map {
                 &self,
                 write: &MapWrite<K, V>,
             ) -> impl Future<Output = Result<u64, GroupError>> + Send + use<K, V> {
-                self.0.0.write(write, |answer| match answer {
+                self.writes().send(write, |answer| match answer {
                     MapWrote::Count(count) => Some(count),
                     _ => None,
                 })
             }
         }
-
-        impl<K: Key, V: Value> $View<K, V> {
-            /// The value at a key.
-            pub fn get(&self, key: &K) -> Option<&V> {
-                self.0.get(key).map(Stamped::value)
-            }
-
-            /// Whether the map contains the key.
-            pub fn contains_key(&self, key: &K) -> bool {
-                self.0.contains_key(key)
-            }
-
-            /// Returns when a key [expires](MapWriter::insert_for), by the group's clock. Returns
-            /// `None` if the key is absent or never expires.
-            pub fn expires_at(&self, key: &K) -> Option<SystemTime> {
-                self.0.end_of(key).and_then(moment)
-            }
-
-            /// Number of keys.
-            pub fn len(&self) -> usize {
-                self.0.len()
-            }
-
-            /// Whether there are no keys.
-            pub fn is_empty(&self) -> bool {
-                self.0.is_empty()
-            }
-
-            /// All entries, in the map's own order.
-            pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
-                self.0.iter().map(|(key, value)| (key, value.value()))
-            }
-
-            /// All keys, in the map's own order.
-            pub fn keys(&self) -> impl Iterator<Item = &K> {
-                self.iter().map(|(key, _)| key)
-            }
-
-            /// All values, in the order of [`keys`](Self::keys).
-            pub fn values(&self) -> impl Iterator<Item = &V> {
-                self.iter().map(|(_, value)| value)
-            }
-
-            /// All entries, by ascending key.
-            pub fn ascending(&self) -> impl ExactSizeIterator<Item = (&K, &V)> {
-                self.0.ascending().map(|(key, value)| (key, value.value()))
-            }
-        }
-
-        impl<K: Key + fmt::Debug, V: Value + fmt::Debug> fmt::Debug for $View<K, V> {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.debug_map().entries(self.ascending()).finish()
-            }
-        }
     };
 }
 
-map!(MapWriter, MapReader, MapView, MapState);
-map!(
-    SortedMapWriter,
-    SortedMapReader,
-    SortedMapView,
-    SortedMapState
-);
+writes!(MapWriter<K, V>);
+writes!(SortedMapWriter<K, V>);
+writes!(CollectionClient<Map<K, V>>);
+writes!(CollectionClient<SortedMap<K, V>>);
 
 impl<K: Key, V: Value> SortedMapReader<K, V> {
     /// Returns a clone of the entry with the smallest key.

@@ -1,5 +1,6 @@
 //! The replicated cell that is set once.
 
+mod client;
 pub(crate) mod state;
 pub(crate) mod transaction;
 
@@ -139,7 +140,7 @@ impl<T: Value> OnceWriter<T> {
         value: T,
     ) -> impl Future<Output = Result<Result<(), T>, GroupError>> + Send + use<T> {
         let write = OnceWrite::Set(value);
-        self.0.0.write(&write, |OnceWrote(set)| Some(set))
+        self.writes().send(&write, |OnceWrote(set)| Some(set))
     }
 }
 

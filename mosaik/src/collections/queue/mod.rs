@@ -1,5 +1,6 @@
 //! The replicated priority queue.
 
+mod client;
 pub(crate) mod state;
 pub(crate) mod transaction;
 
@@ -272,7 +273,7 @@ impl<P: Key, K: Key, V: Value> PriorityQueueWriter<P, K, V> {
         value: V,
     ) -> impl Future<Output = Result<Inserted<P, K, V>, GroupError>> + Send + use<P, K, V> {
         let write = QueueWrite::Insert(priority, key, value);
-        self.0.0.write(&write, |answer| match answer {
+        self.writes().send(&write, |answer| match answer {
             QueueWrote::Inserted { replaced, evicted } => Some(Inserted { replaced, evicted }),
             _ => None,
         })
@@ -288,9 +289,8 @@ impl<P: Key, K: Key, V: Value> PriorityQueueWriter<P, K, V> {
         items: I,
     ) -> BoxFuture<'static, Result<u64, GroupError>> {
         let write = QueueWrite::Extend(items.into_iter().collect());
-        self.0
-            .0
-            .write(&write, |answer| match answer {
+        self.writes()
+            .send(&write, |answer| match answer {
                 QueueWrote::Extended { inserted, .. } => Some(inserted),
                 _ => None,
             })
@@ -307,7 +307,7 @@ impl<P: Key, K: Key, V: Value> PriorityQueueWriter<P, K, V> {
         priority: P,
     ) -> impl Future<Output = Result<Option<P>, GroupError>> + Send + use<P, K, V> {
         let write = QueueWrite::UpdatePriority(key, priority);
-        self.0.0.write(&write, |answer| match answer {
+        self.writes().send(&write, |answer| match answer {
             QueueWrote::Priority(before) => Some(before),
             _ => None,
         })
@@ -323,7 +323,7 @@ impl<P: Key, K: Key, V: Value> PriorityQueueWriter<P, K, V> {
         value: V,
     ) -> impl Future<Output = Result<Option<V>, GroupError>> + Send + use<P, K, V> {
         let write = QueueWrite::UpdateValue(key, value);
-        self.0.0.write(&write, |answer| match answer {
+        self.writes().send(&write, |answer| match answer {
             QueueWrote::Value(before) => Some(before),
             _ => None,
         })
@@ -338,7 +338,7 @@ impl<P: Key, K: Key, V: Value> PriorityQueueWriter<P, K, V> {
         key: K,
     ) -> impl Future<Output = Result<Option<(P, V)>, GroupError>> + Send + use<P, K, V> {
         let write = QueueWrite::Remove(key);
-        self.0.0.write(&write, |answer| match answer {
+        self.writes().send(&write, |answer| match answer {
             QueueWrote::Removed(removed) => Some(removed),
             _ => None,
         })
@@ -446,9 +446,8 @@ impl<P: Key, K: Key, V: Value> PriorityQueueWriter<P, K, V> {
         &self,
         end: End,
     ) -> impl Future<Output = Result<Option<(P, K, V)>, GroupError>> + Send + use<P, K, V> {
-        self.0
-            .0
-            .write(&QueueWrite::Pop(end), |answer| match answer {
+        self.writes()
+            .send(&QueueWrite::Pop(end), |answer| match answer {
                 QueueWrote::Popped(popped) => Some(popped),
                 _ => None,
             })
@@ -458,7 +457,7 @@ impl<P: Key, K: Key, V: Value> PriorityQueueWriter<P, K, V> {
         &self,
         write: &QueueWrite<P, K, V>,
     ) -> impl Future<Output = Result<u64, GroupError>> + Send + use<P, K, V> {
-        self.0.0.write(write, |answer| match answer {
+        self.writes().send(write, |answer| match answer {
             QueueWrote::Count(count) => Some(count),
             _ => None,
         })

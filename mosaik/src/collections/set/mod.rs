@@ -1,5 +1,6 @@
 //! The replicated set.
 
+mod client;
 pub(crate) mod state;
 pub(crate) mod transaction;
 
@@ -8,7 +9,7 @@ use std::{fmt, marker::PhantomData, ops::RangeBounds, sync::Arc};
 use futures::{FutureExt as _, future::BoxFuture};
 
 use super::{
-    Builder, Key, Lease,
+    Builder, CollectionClient, Key, Lease,
     handle::{Handle, collection},
     map::span,
 };
@@ -119,207 +120,217 @@ impl<T: Key> SetReader<T> {
     }
 }
 
-impl<T: Key> SetWriter<T> {
-    /// Inserts an element. Returns whether the element is new.
-    ///
-    /// `Ok` means that a majority of the voters has stored the write, and that reads on this node
-    /// see it.
-    ///
-    /// # Errors
-    ///
-    /// If [`GroupError::is_transient`] is true, nothing was written, and you can retry. After
-    /// [`GroupError::Timeout`], the write may still commit, so await its
-    /// [outcome](crate::groups::Pending::outcome) instead of repeating it.
-    /// [Errors and retries](crate::groups#errors-and-retries) covers the other errors.
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the future doesn't withdraw a write that was sent. It is applied at most once.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # async fn run(venues: mosaik::collections::SetWriter<String>) -> anyhow::Result<()> {
-    /// if venues.insert("XETR".into()).await? {
-    ///     println!("a new venue");
-    /// }
-    /// # Ok(()) }
-    /// ```
-    pub fn insert(
-        &self,
-        element: T,
-    ) -> impl Future<Output = Result<bool, GroupError>> + Send + use<T> {
-        self.did(&SetWrite::Insert(element))
-    }
+/// Generates the writes that a writer and a client share.
+macro_rules! writes {
+    ($Handle:ty) => {
+        impl<T: Key> $Handle {
+            /// Inserts an element. Returns whether the element is new.
+            ///
+            /// `Ok` means that a majority of the voters has stored the write, and that reads on this node
+            /// see it.
+            ///
+            /// # Errors
+            ///
+            /// If [`GroupError::is_transient`] is true, nothing was written, and you can retry. After
+            /// [`GroupError::Timeout`], the write may still commit, so await its
+            /// [outcome](crate::groups::Pending::outcome) instead of repeating it.
+            /// [Errors and retries](crate::groups#errors-and-retries) covers the other errors.
+            ///
+            /// # Cancel safety
+            ///
+            /// Dropping the future doesn't withdraw a write that was sent. It is applied at most once.
+            ///
+            /// # Examples
+            ///
+            /// ```no_run
+            /// # async fn run(venues: mosaik::collections::SetWriter<String>) -> anyhow::Result<()> {
+            /// if venues.insert("XETR".into()).await? {
+            ///     println!("a new venue");
+            /// }
+            /// # Ok(()) }
+            /// ```
+            pub fn insert(
+                &self,
+                element: T,
+            ) -> impl Future<Output = Result<bool, GroupError>> + Send + use<T> {
+                self.did(&SetWrite::Insert(element))
+            }
 
-    /// Inserts an element that is removed when `lease` ends. Returns whether the element is new.
-    ///
-    /// An element that is present moves to this lease, and a later plain insert detaches it. `Ok` means that a
-    /// majority of the voters has stored the write, and that reads on this node see it.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`GroupError::LeaseEnded`] if the lease is over, and [`GroupError::LeaseFull`] if it covers 4,096 other
-    /// keys. Nothing was written then. Otherwise fails as [`insert`](Self::insert) does.
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the future doesn't withdraw a write that was sent. It is applied at most once.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # async fn run(online: mosaik::collections::SetWriter<String>) -> anyhow::Result<()> {
-    /// let lease = online.lease(std::time::Duration::from_secs(5)).await?;
-    /// online.insert_with(&lease, "pricer-1".into()).await?;
-    /// # Ok(()) }
-    /// ```
-    pub fn insert_with(
-        &self,
-        lease: &Lease,
-        element: T,
-    ) -> BoxFuture<'static, Result<bool, GroupError>> {
-        self.0
-            .0
-            .insert_leased(lease, &SetWrite::Insert(element), false)
-    }
+            /// Inserts an element that is removed when `lease` ends. Returns whether the element is new.
+            ///
+            /// An element that is present moves to this lease, and a later plain insert detaches it. `Ok` means that a
+            /// majority of the voters has stored the write, and that reads on this node see it.
+            ///
+            /// # Errors
+            ///
+            /// Returns [`GroupError::LeaseEnded`] if the lease is over, and [`GroupError::LeaseFull`] if it covers 4,096 other
+            /// keys. Nothing was written then. Otherwise fails as [`insert`](Self::insert) does.
+            ///
+            /// # Cancel safety
+            ///
+            /// Dropping the future doesn't withdraw a write that was sent. It is applied at most once.
+            ///
+            /// # Examples
+            ///
+            /// ```no_run
+            /// # async fn run(online: mosaik::collections::SetWriter<String>) -> anyhow::Result<()> {
+            /// let lease = online.lease(std::time::Duration::from_secs(5)).await?;
+            /// online.insert_with(&lease, "pricer-1".into()).await?;
+            /// # Ok(()) }
+            /// ```
+            pub fn insert_with(
+                &self,
+                lease: &Lease,
+                element: T,
+            ) -> BoxFuture<'static, Result<bool, GroupError>> {
+                self.writes()
+                    .insert_leased(lease, &SetWrite::Insert(element), false)
+            }
 
-    /// Like [`insert_with`](Self::insert_with), but only if the element is absent.
-    ///
-    /// `Ok(true)` means that the store has committed the element under your lease, and `Ok(false)` that
-    /// nothing was written.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`GroupError::LeaseEnded`] if the lease is over, and [`GroupError::LeaseFull`] if it covers 4,096 other
-    /// keys. Nothing was written then. Otherwise fails as [`insert`](Self::insert) does.
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the future doesn't withdraw a write that was sent. It is applied at most once.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # async fn run(ids: mosaik::collections::SetWriter<u16>) -> anyhow::Result<()> {
-    /// let lease = ids.lease(std::time::Duration::from_secs(5)).await?;
-    /// let mut id = 0;
-    /// while !ids.claim(&lease, id).await? {
-    ///     id += 1;
-    /// }
-    /// # Ok(()) }
-    /// ```
-    pub fn claim(&self, lease: &Lease, element: T) -> BoxFuture<'static, Result<bool, GroupError>> {
-        self.0
-            .0
-            .insert_leased(lease, &SetWrite::Insert(element), true)
-    }
+            /// Like [`insert_with`](Self::insert_with), but only if the element is absent.
+            ///
+            /// `Ok(true)` means that the store has committed the element under your lease, and `Ok(false)` that
+            /// nothing was written.
+            ///
+            /// # Errors
+            ///
+            /// Returns [`GroupError::LeaseEnded`] if the lease is over, and [`GroupError::LeaseFull`] if it covers 4,096 other
+            /// keys. Nothing was written then. Otherwise fails as [`insert`](Self::insert) does.
+            ///
+            /// # Cancel safety
+            ///
+            /// Dropping the future doesn't withdraw a write that was sent. It is applied at most once.
+            ///
+            /// # Examples
+            ///
+            /// ```no_run
+            /// # async fn run(ids: mosaik::collections::SetWriter<u16>) -> anyhow::Result<()> {
+            /// let lease = ids.lease(std::time::Duration::from_secs(5)).await?;
+            /// let mut id = 0;
+            /// while !ids.claim(&lease, id).await? {
+            ///     id += 1;
+            /// }
+            /// # Ok(()) }
+            /// ```
+            pub fn claim(
+                &self,
+                lease: &Lease,
+                element: T,
+            ) -> BoxFuture<'static, Result<bool, GroupError>> {
+                self.writes()
+                    .insert_leased(lease, &SetWrite::Insert(element), true)
+            }
 
-    /// Removes an element. Returns whether the element was present.
-    ///
-    /// `Ok` means that a majority of the voters has stored the write, and that reads on this node
-    /// see it.
-    ///
-    /// # Errors
-    ///
-    /// If [`GroupError::is_transient`] is true, nothing was written, and you can retry. After
-    /// [`GroupError::Timeout`], the write may still commit, so await its
-    /// [outcome](crate::groups::Pending::outcome) instead of repeating it.
-    /// [Errors and retries](crate::groups#errors-and-retries) covers the other errors.
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the future doesn't withdraw a write that was sent. It is applied at most once.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # async fn run(venues: mosaik::collections::SetWriter<String>) -> anyhow::Result<()> {
-    /// let was_listed = venues.remove("XETR".into()).await?;
-    /// # Ok(()) }
-    /// ```
-    pub fn remove(
-        &self,
-        element: T,
-    ) -> impl Future<Output = Result<bool, GroupError>> + Send + use<T> {
-        self.did(&SetWrite::Remove(element))
-    }
+            /// Removes an element. Returns whether the element was present.
+            ///
+            /// `Ok` means that a majority of the voters has stored the write, and that reads on this node
+            /// see it.
+            ///
+            /// # Errors
+            ///
+            /// If [`GroupError::is_transient`] is true, nothing was written, and you can retry. After
+            /// [`GroupError::Timeout`], the write may still commit, so await its
+            /// [outcome](crate::groups::Pending::outcome) instead of repeating it.
+            /// [Errors and retries](crate::groups#errors-and-retries) covers the other errors.
+            ///
+            /// # Cancel safety
+            ///
+            /// Dropping the future doesn't withdraw a write that was sent. It is applied at most once.
+            ///
+            /// # Examples
+            ///
+            /// ```no_run
+            /// # async fn run(venues: mosaik::collections::SetWriter<String>) -> anyhow::Result<()> {
+            /// let was_listed = venues.remove("XETR".into()).await?;
+            /// # Ok(()) }
+            /// ```
+            pub fn remove(
+                &self,
+                element: T,
+            ) -> impl Future<Output = Result<bool, GroupError>> + Send + use<T> {
+                self.did(&SetWrite::Remove(element))
+            }
 
-    /// Inserts elements atomically. Returns the number of new elements.
-    ///
-    /// # Errors
-    /// Same as [`insert`](Self::insert). Returns [`GroupError::TooLarge`] if an item exceeds 4 MiB
-    /// or the whole write exceeds 16 MiB.
-    pub fn extend<I: IntoIterator<Item = T>>(
-        &self,
-        elements: I,
-    ) -> BoxFuture<'static, Result<u64, GroupError>> {
-        self.count(&SetWrite::Extend(elements.into_iter().collect()))
-            .boxed()
-    }
+            /// Inserts elements atomically. Returns the number of new elements.
+            ///
+            /// # Errors
+            /// Same as [`insert`](Self::insert). Returns [`GroupError::TooLarge`] if an item exceeds 4 MiB
+            /// or the whole write exceeds 16 MiB.
+            pub fn extend<I: IntoIterator<Item = T>>(
+                &self,
+                elements: I,
+            ) -> BoxFuture<'static, Result<u64, GroupError>> {
+                self.count(&SetWrite::Extend(elements.into_iter().collect()))
+                    .boxed()
+            }
 
-    /// Removes elements atomically. Returns the number removed.
-    ///
-    /// # Errors
-    /// Same as [`extend`](Self::extend).
-    pub fn remove_many<I: IntoIterator<Item = T>>(
-        &self,
-        elements: I,
-    ) -> BoxFuture<'static, Result<u64, GroupError>> {
-        self.count(&SetWrite::RemoveMany(elements.into_iter().collect()))
-            .boxed()
-    }
+            /// Removes elements atomically. Returns the number removed.
+            ///
+            /// # Errors
+            /// Same as [`extend`](Self::extend).
+            pub fn remove_many<I: IntoIterator<Item = T>>(
+                &self,
+                elements: I,
+            ) -> BoxFuture<'static, Result<u64, GroupError>> {
+                self.count(&SetWrite::RemoveMany(elements.into_iter().collect()))
+                    .boxed()
+            }
 
-    /// Removes the elements in a range. Returns the number removed.
-    ///
-    /// # Errors
-    /// Same as [`insert`](Self::insert).
-    pub fn remove_range<B: RangeBounds<T>>(
-        &self,
-        range: B,
-    ) -> BoxFuture<'static, Result<u64, GroupError>> {
-        self.count(&SetWrite::RemoveRange(span(&range))).boxed()
-    }
+            /// Removes the elements in a range. Returns the number removed.
+            ///
+            /// # Errors
+            /// Same as [`insert`](Self::insert).
+            pub fn remove_range<B: RangeBounds<T>>(
+                &self,
+                range: B,
+            ) -> BoxFuture<'static, Result<u64, GroupError>> {
+                self.count(&SetWrite::RemoveRange(span(&range))).boxed()
+            }
 
-    /// Removes the elements outside a range. Returns the number removed.
-    ///
-    /// # Errors
-    /// Same as [`insert`](Self::insert).
-    pub fn retain_range<B: RangeBounds<T>>(
-        &self,
-        range: B,
-    ) -> BoxFuture<'static, Result<u64, GroupError>> {
-        self.count(&SetWrite::RetainRange(span(&range))).boxed()
-    }
+            /// Removes the elements outside a range. Returns the number removed.
+            ///
+            /// # Errors
+            /// Same as [`insert`](Self::insert).
+            pub fn retain_range<B: RangeBounds<T>>(
+                &self,
+                range: B,
+            ) -> BoxFuture<'static, Result<u64, GroupError>> {
+                self.count(&SetWrite::RetainRange(span(&range))).boxed()
+            }
 
-    /// Removes all elements. Returns the number removed.
-    ///
-    /// # Errors
-    /// Same as [`insert`](Self::insert).
-    pub fn clear(&self) -> impl Future<Output = Result<u64, GroupError>> + Send + use<T> {
-        self.count(&SetWrite::Clear)
-    }
+            /// Removes all elements. Returns the number removed.
+            ///
+            /// # Errors
+            /// Same as [`insert`](Self::insert).
+            pub fn clear(&self) -> impl Future<Output = Result<u64, GroupError>> + Send + use<T> {
+                self.count(&SetWrite::Clear)
+            }
 
-    fn did(
-        &self,
-        write: &SetWrite<T>,
-    ) -> impl Future<Output = Result<bool, GroupError>> + Send + use<T> {
-        self.0.0.write(write, |answer| match answer {
-            SetWrote::Did(did) => Some(did),
-            SetWrote::Count(_) => None,
-        })
-    }
+            fn did(
+                &self,
+                write: &SetWrite<T>,
+            ) -> impl Future<Output = Result<bool, GroupError>> + Send + use<T> {
+                self.writes().send(write, |answer| match answer {
+                    SetWrote::Did(did) => Some(did),
+                    SetWrote::Count(_) => None,
+                })
+            }
 
-    fn count(
-        &self,
-        write: &SetWrite<T>,
-    ) -> impl Future<Output = Result<u64, GroupError>> + Send + use<T> {
-        self.0.0.write(write, |answer| match answer {
-            SetWrote::Count(count) => Some(count),
-            SetWrote::Did(_) => None,
-        })
-    }
+            fn count(
+                &self,
+                write: &SetWrite<T>,
+            ) -> impl Future<Output = Result<u64, GroupError>> + Send + use<T> {
+                self.writes().send(write, |answer| match answer {
+                    SetWrote::Count(count) => Some(count),
+                    SetWrote::Did(_) => None,
+                })
+            }
+        }
+    };
 }
+
+writes!(SetWriter<T>);
+writes!(CollectionClient<Set<T>>);
 
 impl<T: Key> SetView<T> {
     /// Whether the set contains the element.

@@ -15,6 +15,7 @@ use mosaik_base::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::rows::{self, Row, Written};
+use crate::groups::GroupError;
 
 /// A page ends with the row that reaches this size: 256 KiB.
 const MAX_BYTES: usize = 256 * 1024;
@@ -44,6 +45,13 @@ impl PageError {
     /// The error for a part of the request that cannot be decoded.
     pub(crate) fn invalid(part: &str, error: &DecodeError) -> Self {
         Self::Invalid(format!("{part} is invalid: {error}"))
+    }
+
+    pub(crate) fn into_group_error(self) -> GroupError {
+        match self {
+            Self::Invalid(why) => GroupError::ArgumentEncoding(why),
+            Self::Failed(why) => GroupError::ResultEncoding(why.into()),
+        }
     }
 }
 

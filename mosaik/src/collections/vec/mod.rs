@@ -1,5 +1,6 @@
 //! The replicated vector.
 
+mod client;
 pub(crate) mod state;
 pub(crate) mod transaction;
 
@@ -332,7 +333,7 @@ impl<T: Value> VecWriter<T> {
         value: T,
     ) -> impl Future<Output = Result<Result<T, OutOfBounds>, GroupError>> + Send + use<T> {
         let write = VecWrite::Set(index as u64, value);
-        self.0.0.write(&write, |answer| match answer {
+        self.writes().send(&write, |answer| match answer {
             VecWrote::Replaced(replaced) => Some(replaced),
             _ => None,
         })
@@ -361,7 +362,7 @@ impl<T: Value> VecWriter<T> {
         &self,
         write: &VecWrite<T>,
     ) -> impl Future<Output = Result<(), GroupError>> + Send + use<T> {
-        self.0.0.write(write, |answer| match answer {
+        self.writes().send(write, |answer| match answer {
             VecWrote::Done => Some(()),
             _ => None,
         })
@@ -371,7 +372,7 @@ impl<T: Value> VecWriter<T> {
         &self,
         write: &VecWrite<T>,
     ) -> impl Future<Output = Result<Option<T>, GroupError>> + Send + use<T> {
-        self.0.0.write(write, |answer| match answer {
+        self.writes().send(write, |answer| match answer {
             VecWrote::Old(old) => Some(old),
             _ => None,
         })
@@ -381,7 +382,7 @@ impl<T: Value> VecWriter<T> {
         &self,
         write: &VecWrite<T>,
     ) -> impl Future<Output = Result<Result<(), OutOfBounds>, GroupError>> + Send + use<T> {
-        self.0.0.write(write, |answer| match answer {
+        self.writes().send(write, |answer| match answer {
             VecWrote::Moved(moved) => Some(moved),
             _ => None,
         })
@@ -391,7 +392,7 @@ impl<T: Value> VecWriter<T> {
         &self,
         write: &VecWrite<T>,
     ) -> impl Future<Output = Result<u64, GroupError>> + Send + use<T> {
-        self.0.0.write(write, |answer| match answer {
+        self.writes().send(write, |answer| match answer {
             VecWrote::Count(count) => Some(count),
             _ => None,
         })

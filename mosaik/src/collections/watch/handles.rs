@@ -152,10 +152,7 @@ impl Source for Local {
                 error = store.closing_error() => return Err(error),
                 page = server.page(selection, place) => page,
             };
-            page.map_err(|error| match error {
-                PageError::Invalid(why) => GroupError::ArgumentEncoding(why),
-                PageError::Failed(why) => GroupError::ResultEncoding(why.into()),
-            })
+            page.map_err(PageError::into_group_error)
         })
     }
 

@@ -123,9 +123,7 @@ impl<K, V> Watch<K, V> {
     where
         K: Serialize,
     {
-        let start = range.start_bound().map(|key| key as &dyn Encodable);
-        let end = range.end_bound().map(|key| key as &dyn Encodable);
-        let selection = encode_range((start, end), source.rules());
+        let selection = encode_span(range, source.rules()).map(Selection::Range);
         Self::of(Steps::new(source, selection, cursor))
     }
 
@@ -225,23 +223,35 @@ where
     Ok(changes)
 }
 
-fn encode(key: &dyn Encodable, rules: &Rules) -> Result<Bytes, GroupError> {
+pub(in crate::collections) fn encode(
+    key: &dyn Encodable,
+    rules: &Rules,
+) -> Result<Bytes, GroupError> {
     let mut bytes = Vec::new();
     let written = wire::write_erased(key, rules, &mut bytes);
     written.map_err(|error| GroupError::ArgumentEncoding(error.to_string()))?;
     Ok(bytes.into())
 }
 
-fn encode_range(
+pub(in crate::collections) fn encode_span<K: Serialize>(
+    range: &impl RangeBounds<K>,
+    rules: &Rules,
+) -> Result<Span<Bytes>, GroupError> {
+    let start = range.start_bound().map(|key| key as &dyn Encodable);
+    let end = range.end_bound().map(|key| key as &dyn Encodable);
+    encode_bounds((start, end), rules)
+}
+
+fn encode_bounds(
     (start, end): Span<&dyn Encodable>,
     rules: &Rules,
-) -> Result<Selection, GroupError> {
+) -> Result<Span<Bytes>, GroupError> {
     let bound = |bound: Bound<&dyn Encodable>| match bound {
         Bound::Included(key) => encode(key, rules).map(Bound::Included),
         Bound::Excluded(key) => encode(key, rules).map(Bound::Excluded),
         Bound::Unbounded => Ok(Bound::Unbounded),
     };
-    Ok(Selection::Range((bound(start)?, bound(end)?)))
+    Ok((bound(start)?, bound(end)?))
 }
 
 /// The rows of a reset or of one entry, with the cursor after them. A step without rows only moves the cursor.

@@ -86,6 +86,22 @@ impl Caller {
         }
     }
 
+    /// Applies one command, unless `may` rejects the encoded size of its arguments. The command is
+    /// encoded before this returns. `finish` decodes the output, even if it arrives after a
+    /// timeout.
+    pub(crate) fn run_if<A: Serialize, T: Send + 'static, F>(
+        self,
+        number: u64,
+        arguments: &A,
+        may: &dyn Fn(usize) -> Result<(), GroupError>,
+        finish: F,
+    ) -> impl Future<Output = Result<T, GroupError>> + Send + use<A, T, F>
+    where
+        F: FnOnce(&[u8]) -> Result<T, GroupError> + Send + 'static,
+    {
+        self.call_if(number, arguments, may).run(finish)
+    }
+
     /// Makes one command of arguments that are encoded already.
     fn call_encoded(self, number: u64, arguments: &[u8]) -> Call {
         let command = [&number.to_le_bytes(), arguments].concat();
@@ -163,22 +179,6 @@ macro_rules! calls {
 }
 
 impl Group<()> {
-    /// Applies one command, unless `may` rejects the encoded size of its arguments. The command is
-    /// encoded before this returns. `finish` decodes the output, even if it arrives after a
-    /// timeout.
-    pub(crate) fn call_if<A: Serialize, T: Send + 'static, F>(
-        &self,
-        number: u64,
-        arguments: &A,
-        may: &dyn Fn(usize) -> Result<(), GroupError>,
-        finish: F,
-    ) -> impl Future<Output = Result<T, GroupError>> + Send + use<A, T, F>
-    where
-        F: FnOnce(&[u8]) -> Result<T, GroupError> + Send + 'static,
-    {
-        self.caller().call_if(number, arguments, may).run(finish)
-    }
-
     /// Applies one command, whose arguments are encoded already.
     pub(crate) fn call_encoded<T: DeserializeOwned + Send + 'static>(
         &self,

@@ -147,6 +147,11 @@ impl Groups {
         is_usable.then(|| Group::stateless(joined).caller())
     }
 
+    /// The node, for a handle that must not keep it alive.
+    pub(crate) fn node(&self) -> Weak<Node> {
+        Arc::downgrade(&self.inner)
+    }
+
     pub(crate) fn data_dir(&self) -> Option<&std::path::Path> {
         self.inner.config.dir.as_deref()?.parent()
     }

@@ -7,7 +7,7 @@ use std::{
     future::{pending, poll_fn},
     pin::pin,
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     task::Poll,
@@ -97,20 +97,25 @@ pub(crate) struct TurnTask {
 
 impl TurnTask {
     pub(crate) fn start(self, joined: &JoinedGroup) -> Supervised {
-        let Some(node) = joined.node.upgrade() else {
+        self.start_in(&joined.node, &joined.shared)
+    }
+
+    /// Like `start`, for a group of which the node may only be a client.
+    pub(crate) fn start_in(self, node: &Weak<Node>, shared: &Arc<LocalGroup>) -> Supervised {
+        let Some(node) = node.upgrade() else {
             return Supervised(CancellationToken::new().drop_guard());
         };
-        let set = match joined.shared.task_state.serves_jobs.load(Relaxed) {
+        let set = match shared.task_state.serves_jobs.load(Relaxed) {
             true => node.job_tasks.clone(),
             false => node.turn_tasks.clone(),
         };
         let stop = set.stopping.child_token();
         let tasks = set.supervisors.clone();
-        let span = info_span!("task", group = joined.shared.name(), task = self.name);
+        let span = info_span!("task", group = shared.name(), task = self.name);
         let supervisor = Supervisor {
             task: self,
             id: rt::random_u64(),
-            shared: joined.shared.clone(),
+            shared: shared.clone(),
             node,
             set,
             restart: RESTART,
@@ -124,8 +129,8 @@ impl TurnTask {
             release: None,
         };
         if supervisor.leads() {
-            joined.shared.alarm.tasks.add(supervisor.id);
-            record(&joined.shared, |records| records.leader_tasks += 1);
+            shared.alarm.tasks.add(supervisor.id);
+            record(shared, |records| records.leader_tasks += 1);
         }
         tasks.spawn(supervisor.run(stop.clone()).instrument(span));
         Supervised(stop.drop_guard())

@@ -3,7 +3,7 @@
 
 use mosaik::{
     Network,
-    collections::{Key, Map, Value, Vec},
+    collections::{Connect as _, Key, Map, Value, Vec},
 };
 
 #[mosaik::replicated(name = "book")]
@@ -44,6 +44,8 @@ async fn runs() -> anyhow::Result<()> {
     book.when().online().await;
     assert_eq!(first(&book, "a".into()).await?, 7);
     assert!(book.last.is_empty());
+    let client = Book::<String>::connect(&network);
+    assert_eq!(client.orders.get(&"a".into()).await?, Some(7));
     let other = Book::<u64, String, 5>::reader(&network);
     assert_ne!(book.name(), other.name());
     assert!(book.name().starts_with("book<"));

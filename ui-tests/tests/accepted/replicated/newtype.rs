@@ -2,7 +2,7 @@
 
 use mosaik::{
     Network,
-    collections::{Map, MapReader, MapWriter, Set},
+    collections::{Connect as _, Map, MapReader, MapWriter, Set},
 };
 
 /// Prices, by symbol.
@@ -24,10 +24,12 @@ async fn runs() -> anyhow::Result<()> {
     prices.when().online().await;
     prices.insert("ETH".into(), 4).await?;
     assert_eq!(reader.get(&"ETH".into()), Some(4));
+    assert_eq!(Prices::connect(&network).get(&"ETH".into()).await?, Some(4));
     assert_eq!(prices.name(), "prices");
     let seen = Seen::<u64>::builder(&network).founders(1).writer();
     seen.when().online().await;
     assert!(seen.insert(1).await?);
+    assert!(Seen::<u64>::connect(&network).contains(&1).await?);
     assert!(seen.name().ends_with("/Seen<u64>"), "{}", seen.name());
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! A program can name the generated types in its own types and pass them to functions.
 
 use mosaik::collections::{
-    Collection, Map, Reader, Store, Transaction, View, Writer,
+    Client, Collection, Connect as _, Map, Reader, Store, Transaction, View, Writer,
     transaction::{MapTransaction, Outcome},
 };
 
@@ -56,6 +56,10 @@ fn read_only<C: Collection>(reader: Reader<C>) -> Reader<C> {
     reader
 }
 
+/// The macro leaves this name to the program.
+#[expect(dead_code, reason = "only the name matters")]
+struct NotesClient;
+
 fn in_common(store: &Store) -> &str {
     store.name()
 }
@@ -98,6 +102,9 @@ async fn runs() -> anyhow::Result<()> {
     let alone = OnlyNotes::builder(&network).founders(1).writer();
     alone.when().online().await;
     alone.insert(1, Note("one".into())).await?;
+    let client: Client<Notes> = Notes::connect(&network);
+    assert!(client.notes.contains_key(&1).await?);
+    assert_eq!(OnlyNotes::connect(&network).len().await?, 1);
     let _ = |transaction: Transaction<Map<u32, u64>>| drop(transaction);
     assert!(Some(1).into_result().is_ok());
     Ok(())

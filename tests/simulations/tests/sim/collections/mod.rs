@@ -1,5 +1,6 @@
 //! Maps, locks and transactions, with and without faults.
 
+mod clients;
 mod contention;
 mod exchange;
 mod expiry;
