@@ -192,3 +192,26 @@ fn auction_hands_over_and_exits_cleanly_on_signals() {
         stopped = Some(leader);
     }
 }
+
+#[test]
+#[ignore = "long"]
+fn registry_loses_only_the_killed_service() {
+    let mut registry = Processes::new("registry");
+    let mut start = |at, role: &str| {
+        let mut command = registry.command();
+        registry.spawn(at, command.args(role.split(' ')));
+    };
+    (0..3).for_each(|at| start(at, "store"));
+    start(3, "follow");
+    start(4, "serve pricer 9001");
+    start(5, "serve pricer 9002");
+    start(6, "serve mailer 9003");
+    registry.wait("registered", |ports, _| ports == [9003]);
+    registry.wait("pricer is at", |ports, _| ports == [9001, 9002]);
+
+    // An earlier line may show one port too.
+    registry.lines.clear();
+    drop(registry.running.remove(&4));
+    registry.wait("pricer is at", |ports, _| ports == [9002]);
+    assert_eq!(registry.printed("pricer is at").count(), 1);
+}
