@@ -304,6 +304,11 @@ impl Reader {
         Step::Frame(frame.clone(), id.clone())
     }
 
+    /// Moves past the newest frame.
+    pub(super) fn skip_all(&mut self) {
+        self.next = self.ring.borrow().end_number();
+    }
+
     fn note_caught_up(&self) {
         // The borrow keeps the source from pushing a frame between the check and the reset.
         let ring = self.ring.borrow();
