@@ -206,7 +206,8 @@ impl Walk<'_> {
     fn leases(&mut self, store: &str) {
         let path = format!("/v1/leases/{}", escaped(store));
         let lease = object([("id", text()), ("ttl_ms", json!({ "type": "integer" }))]);
-        let summary = "Grants a lease, which ends unless it is renewed within each `ttl`.";
+        let summary =
+            "Grants a lease, which ends unless it is renewed within each `ttl`, of at most `1h`.";
         let grant = Operation::new(store, "grant_lease", summary).required_query(TTL, ttl());
         self.builder.add("post", &path, grant.answer(lease.clone()));
 

@@ -22,6 +22,9 @@ use crate::{
     tokens::Caller,
 };
 
+/// The longest lease. Only its holder knows its id, so a lease that a faulty caller forgets must soon end by itself.
+const MAX_TTL: Duration = Duration::from_secs(3600);
+
 #[derive(Deserialize)]
 pub(super) struct Target {
     name: String,
@@ -40,6 +43,11 @@ pub(super) async fn grant(
     refuse_idempotency_key(&headers, "each request opens another lease")?;
     let missing = || Code::Invalid.because("give the lease's duration, as in `?ttl=10s`");
     let duration = Query::of(&uri).ttl()?.ok_or_else(missing)?;
+    if duration > MAX_TTL {
+        return Err(
+            Code::Invalid.because("a lease's `ttl` is at most `1h`; renew it to keep it longer")
+        );
+    }
     describe(store.grant_lease(duration).await?, duration)
 }
 

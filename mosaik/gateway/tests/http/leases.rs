@@ -79,6 +79,7 @@ fn expiry_that_cannot_be_honoured_writes_nothing() {
     for invalid in [
         gateway.request("POST leases/shop"),
         gateway.request("POST leases/shop?ttl=10"),
+        gateway.request("POST leases/shop?ttl=61m"),
         gateway
             .request("POST leases/shop?ttl=10s")
             .header("Idempotency-Key", "a"),
