@@ -18,6 +18,7 @@ use mosaik_base::{
     status::{Calls, LayerStatus, Tally},
 };
 use mosaik_net::{discovery::Discovery, transport::CONNECTION_IDLE};
+use tokio::sync::Semaphore;
 use tracing::info;
 
 use super::{
@@ -44,6 +45,10 @@ use crate::{
     message::result::SubmitError,
     proto::founding::{charter::CharterId, message::Awaited},
 };
+
+/// The most watches of a client that have a request in flight. A member reads no further request while 8,192 are
+/// unanswered, and the rest of that room is for commands, queries and the renewals of leases.
+const MAX_WATCHES: usize = 6144;
 
 /// One group as this node's handles see it. A member and a client of the same group each have their own.
 pub struct LocalGroup {
@@ -80,6 +85,8 @@ pub struct LocalGroup {
     pub as_client: ClientUse,
     responder: Option<Weak<dyn Responder>>,
     pub held_queries: OnceLock<Box<dyn HeldQueries>>,
+    /// On a client, each watch takes a permit for its held query.
+    pub watch_turns: Semaphore,
     reporters: Mutex<Vec<Weak<dyn Reporter>>>,
     has_assignment: bool,
     /// Set on the member or a client of a placed group, with the time at which it was made.
@@ -209,6 +216,7 @@ impl LocalGroup {
             task_state: TaskState::default(),
             alarm: Arc::default(),
             held_queries: OnceLock::new(),
+            watch_turns: Semaphore::new(MAX_WATCHES),
             reporters: Mutex::default(),
             as_client: ClientUse::default(),
             responder: setup.responder,

@@ -21,6 +21,8 @@ pub(crate) const WATCH: u64 = number("mosaik::watch");
 pub(crate) async fn ask(caller: &Caller, request: &Request) -> Result<Response, GroupError> {
     let query = wire::encode(&(WATCH.to_le_bytes(), request));
     let query = query.map_err(|error| GroupError::ArgumentEncoding(error.to_string()))?;
+    // The semaphore is never closed.
+    let _turn = caller.shared.watch_turns.acquire().await;
     decode_all(&caller.held_query(query.into()).await?)
 }
 

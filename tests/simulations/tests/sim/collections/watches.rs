@@ -2,6 +2,7 @@
 
 use std::{assert_matches, time::Duration};
 
+use futures::{StreamExt as _, stream::select_all};
 use mosaik::{
     Cursor, GroupError, Network,
     collections::{Cell, Change, Counter, SortedMap, SortedMapWriter, prefix},
@@ -237,5 +238,27 @@ fn client_gets_changes_at_once_and_lets_the_store_rest() {
         let (watched, idle) = tokio::join!(biased; wake_ups_at_rest(), idle);
         assert!(idle.is_err(), "{idle:?}");
         assert!(watched <= 2 * unwatched, "{watched} against {unwatched}");
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn surplus_watches_of_a_client_delay_no_write() {
+    Simulation::DEFAULT.run(async |world| {
+        let site = Site::start(world).await;
+        let client = SortedMap::<String, u64>::connect(&site.nodes[3], "flags");
+        let mut first = client.watch(.., Cursor::START);
+        let (cursor, _) = within(first.recv()).await.unwrap();
+        let keys = (0..10_000).map(|key| key.to_string());
+        let mut watches = select_all(keys.map(|key| client.watch_key(&key, cursor)));
+        let write = async {
+            world.sleep(Duration::from_millis(200)).await;
+            let began = world.elapsed();
+            client.insert("9999".into(), 1).await.unwrap();
+            world.elapsed() - began
+        };
+        let (delay, seen) = tokio::join!(biased; write, within(watches.next()));
+        assert!(delay < Duration::from_millis(100), "{delay:?}");
+        assert_eq!(seen.unwrap().unwrap().1, [set("9999", 1)]);
     });
 }
