@@ -1,6 +1,6 @@
 //! The public streams of a collection's changes.
 
-use std::{any::Any, fmt, time::Duration};
+use std::{any::Any, collections::VecDeque, fmt, time::Duration};
 
 use futures::{
     StreamExt as _,
@@ -11,12 +11,13 @@ use mosaik_base::rt::{self, wrapped_stream};
 
 use super::{
     any_state::{SharedState, typed, typed_arc},
-    feed::{FeedCursor, Visit},
+    feed::{Batch, Feed},
     state::State,
     store::Store,
     store_layout::{HandleOf, Stored},
+    watch::{message::Position, waiters::Filter},
 };
-use crate::groups::{Cursor, Version};
+use crate::groups::Cursor;
 
 /// Delay before a feed asks again where the log ends.
 const RETRY: Duration = Duration::from_millis(500);
@@ -42,21 +43,12 @@ impl<C> fmt::Debug for Changes<C> {
 pub(super) fn feed<C: Stored>(handle: &HandleOf<C>, from: Cursor) -> Changes<C::Change> {
     let consumer = Consumer::open(handle.store(), handle.index(), from);
     let changes = stream::unfold(consumer, |mut consumer| async move {
-        let mut next = None;
-        // Values are cloned later, so that writers do not wait for the feed's lock.
-        let mut visit = |state: &SharedState, change: Option<&dyn Any>| {
-            next = Some(match change {
-                Some(change) => Next::Change(typed::<<C::State as State>::Change>(change).clone()),
-                None => Next::Reset(state.clone()),
-            });
-        };
-        let cursor = match consumer.try_next(&mut visit) {
-            Some(found) => found,
-            None => consumer.next(&mut visit).await?,
-        };
-        consumer.is_resuming = false;
-        let change = match next? {
-            Next::Change(made) => C::change(made),
+        while consumer.pending.is_empty() {
+            consumer.refill().await?;
+        }
+        let (cursor, next) = consumer.pending.pop_front()?;
+        let change = match next {
+            Next::Change(made) => C::change(typed::<<C::State as State>::Change>(&*made).clone()),
             Next::Reset(state) => C::reset(C::view(typed_arc(state))),
         };
         Some(((cursor, change), consumer))
@@ -66,8 +58,8 @@ pub(super) fn feed<C: Stored>(handle: &HandleOf<C>, from: Cursor) -> Changes<C::
     }
 }
 
-enum Next<C> {
-    Change(C),
+enum Next {
+    Change(Box<dyn Any + Send>),
     Reset(SharedState),
 }
 
@@ -76,59 +68,82 @@ struct Consumer {
     store: Store,
     /// The index of the collection in the store's layout.
     index: usize,
-    cursor: FeedCursor,
-    /// Whether the feed has yielded nothing yet.
-    is_resuming: bool,
+    /// The place after `pending`, or `None` if a reset follows.
+    position: Option<Position>,
+    /// The feed's count of gaps at the start or at the last reset.
+    gaps: u64,
+    /// The rest of the last batch.
+    pending: VecDeque<(Cursor, Next)>,
 }
 
 impl Consumer {
     fn open(store: &Store, index: usize, from: Cursor) -> Self {
+        let feed = &store.published().feeds[index];
+        feed.note_streamed();
         Self {
             store: store.clone(),
             index,
-            cursor: FeedCursor::open(&store.published().feeds[index], from),
-            is_resuming: true,
+            position: Position::resuming(from),
+            gaps: feed.gaps(),
+            pending: VecDeque::new(),
         }
     }
 
-    /// Whether the consumer resumes from a version that this node has not applied.
-    fn is_ahead(&self) -> bool {
-        self.is_resuming && Version(self.cursor.known()) > self.store.version()
-    }
-
-    fn try_next(&mut self, visit: Visit<'_>) -> Option<Cursor> {
-        if !self.store.is_loaded() {
-            return None;
-        }
-        let feed = &self.store.published().feeds[self.index];
-        self.cursor.next(feed, self.is_ahead(), visit)
-    }
-
-    /// Waits for the next step. Returns `None` if the store is closed.
-    fn next<'a>(&'a mut self, visit: Visit<'a>) -> BoxFuture<'a, Option<Cursor>> {
+    /// Waits for the next batch or reset. Returns `None` if the store is closed.
+    fn refill(&mut self) -> BoxFuture<'_, Option<()>> {
         Box::pin(async move {
-            let feed = &self.store.published().feeds[self.index];
-            loop {
-                let is_ahead = self.is_ahead();
-                let next = self.store.until(|| self.cursor.next(feed, is_ahead, visit));
-                tokio::select! {
+            let store = &self.store;
+            // Waits until the store is loaded. The reason for closing is not a change, so the stream just ends.
+            store.until(|| Some(())).await.ok()?;
+            let feed = &store.published().feeds[self.index];
+            let batch = match self.position {
+                Some(from) => tokio::select! {
                     biased;
-                    // The reason for closing is not a change, so the stream just ends.
-                    next = next => return next.ok(),
-                    () = catch_up(&self.store), if is_ahead => {}
+                    batch = next_batch(store, feed, from) => batch,
+                    _ = store.closing_error() => return None,
+                },
+                None => None,
+            };
+
+            let gaps = feed.gaps();
+            match batch {
+                Some(batch) if gaps == self.gaps => {
+                    self.position = Some(batch.next);
+                    self.pending = steps_of(batch);
                 }
-                // A version beyond the end of the log is of another history.
-                if self.is_ahead() {
-                    self.cursor.reset();
+                _ => {
+                    let (state, cursor) = feed.latest();
+                    self.gaps = gaps;
+                    self.position = Some(Position::after(cursor));
+                    self.pending.push_back((cursor, Next::Reset(state)));
                 }
             }
+            Some(())
         })
     }
 }
 
-/// Waits until this node has applied all that the store has committed.
-async fn catch_up(store: &Store) {
-    while store.refresh().await.is_err() {
+/// Waits for the changes after a position. Returns `None` if the consumer needs a reset.
+async fn next_batch(store: &Store, feed: &Feed, from: Position) -> Option<Batch> {
+    // Either this node lags, or the cursor is of another history. Only the leader can tell.
+    while from.cursor.after > feed.version() && store.refresh().await.is_err() {
         rt::sleep(RETRY).await;
     }
+    feed.wait(&Filter::All, from, None).await
+}
+
+/// Gives each change its cursor, which is partial if more changes of the same entry follow.
+fn steps_of(Batch { changes, next }: Batch) -> VecDeque<(Cursor, Next)> {
+    let mut steps = VecDeque::new();
+    let mut following = next.cursor.is_partial.then_some(next.cursor.after);
+    for ((version, _), change) in changes.into_iter().rev() {
+        let cursor = Cursor {
+            after: version,
+            is_partial: following == Some(version),
+            ..next.cursor
+        };
+        steps.push_front((cursor, Next::Change(change)));
+        following = Some(version);
+    }
+    steps
 }

@@ -45,8 +45,8 @@ struct Ring {
     bytes: usize,
     /// This number of changes is kept whatever their size is.
     least: usize,
-    /// The position of the oldest change in `held`. Changes are numbered in order.
-    first: u64,
+    /// The number of times that changes were not recorded.
+    gaps: u64,
     /// The ring holds every change after this version.
     since: u64,
 }
@@ -58,7 +58,7 @@ impl Ring {
             tags: VecDeque::new(),
             bytes: 0,
             least: 0,
-            first: 0,
+            gaps: 0,
             since: 0,
         }
     }
@@ -75,8 +75,7 @@ impl Ring {
                 self.held.append(changes);
             }
             None => {
-                // Skip one position so that every feed detects the gap.
-                self.first = self.end() + 1;
+                self.gaps += 1;
                 self.tags.clear();
                 self.bytes = 0;
                 self.held.restart(0);
@@ -88,7 +87,6 @@ impl Ring {
         while self.exceeds(capacity)
             && let Some((oldest, size)) = self.tags.pop_front()
         {
-            self.first += 1;
             self.bytes -= size;
             self.since = oldest;
             self.held.drop_oldest();
@@ -100,49 +98,11 @@ impl Ring {
         len > capacity || (len > self.least && self.bytes > MAX_BYTES)
     }
 
-    /// Returns the position after the last change.
-    fn end(&self) -> u64 {
-        self.first + self.tags.len() as u64
-    }
-
     /// Returns the number of held changes up to `version`.
     fn count_until(&self, version: u64) -> usize {
         self.tags.partition_point(|(at, _)| *at <= version)
     }
-
-    /// Returns the position after the changes made so far up to `version`, or `None` if a later
-    /// change is missing.
-    fn position_after(&self, version: u64) -> Option<u64> {
-        let is_held = self.since <= version;
-        is_held.then(|| self.first + self.count_until(version) as u64)
-    }
-
-    /// Returns the version of the change before a position, or the version at which the ring begins.
-    fn version_before(&self, position: u64) -> u64 {
-        match position.checked_sub(1).map(|before| self.at(before)) {
-            Some(Ok(Some(version))) => version,
-            _ => self.since,
-        }
-    }
-
-    /// Returns the version of the change at a position, or `None` if the change has not happened yet.
-    fn at(&self, position: u64) -> Result<Option<u64>, Missing> {
-        let index = position.checked_sub(self.first).ok_or(Missing)?;
-        Ok(usize::try_from(index)
-            .ok()
-            .and_then(|index| self.tags.get(index))
-            .map(|(version, _)| *version))
-    }
-
-    /// Returns the change at a position that the ring holds.
-    fn change(&self, position: u64) -> &dyn Any {
-        self.held.at((position - self.first) as usize)
-    }
 }
-
-/// The ring no longer holds the requested change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Missing;
 
 /// The source of a collection's change feeds and watches.
 pub(super) struct Feed {
@@ -212,7 +172,10 @@ impl FeedState {
                 continue;
             }
             if changes.len() == PAGE_ROWS as usize || bytes >= BATCH_BYTES {
-                let next = Position::within(self.at, before);
+                let mut next = Position::within(self.at, before);
+                if before.0 < version {
+                    next = Position::after(next.cursor);
+                }
                 return Some(Batch { changes, next });
             }
             bytes += size;
@@ -249,6 +212,16 @@ impl Feed {
     /// Enlarges the ring for good.
     pub(super) fn note_watched(&self) {
         self.is_watched.store(true, Ordering::Relaxed);
+    }
+
+    /// Makes the ring keep its last [`MAX_HELD`] changes whatever their size, as `changes_from` promises.
+    pub(super) fn note_streamed(&self) {
+        lock(&self.last).ring.least = MAX_HELD;
+    }
+
+    /// Counts the gaps in the ring. Each replacement of the state is one, also a repair that keeps the version.
+    pub(super) fn gaps(&self) -> u64 {
+        lock(&self.last).ring.gaps
     }
 
     /// Stores `state` at the cursor, along with the changes that produced it if they were recorded.
@@ -292,20 +265,21 @@ impl Feed {
         lock(&self.last).at.after
     }
 
-    /// Returns the matching changes after a position. If there are none, waits for them until the deadline.
+    /// Returns the matching changes after a position. If there are none, waits for them until the deadline, if any.
     /// Returns `None` if the watcher needs a reset.
     pub(super) async fn wait(
         &self,
         filter: &Filter,
         mut from: Position,
-        deadline: Instant,
+        deadline: Option<Instant>,
     ) -> Option<Batch> {
         loop {
             let (id, mut woken) = {
                 let mut last = lock(&self.last);
                 let batch = last.batch(filter, from)?;
+                let is_late = deadline.is_some_and(|deadline| rt::now() >= deadline);
                 // A watcher within an entry must learn at once that the entry has ended.
-                if !batch.changes.is_empty() || from.cursor.is_partial || rt::now() >= deadline {
+                if !batch.changes.is_empty() || from.cursor.is_partial || is_late {
                     return Some(batch);
                 }
                 last.waiters.add(filter)
@@ -315,10 +289,14 @@ impl Feed {
                 filter,
                 id,
             };
+            let woken_at = match deadline {
+                Some(deadline) => rt::timeout_at(deadline, &mut woken).await.ok(),
+                None => Some((&mut woken).await),
+            };
             // Nothing has matched before the wake-up, so the watcher skips the changes of all other keys.
-            let quiet_until = match rt::timeout_at(deadline, &mut woken).await {
-                Ok(Ok(cursor)) => cursor,
-                Ok(Err(_)) | Err(_) => {
+            let quiet_until = match woken_at {
+                Some(Ok(cursor)) => cursor,
+                Some(Err(_)) | None => {
                     let last = lock(&self.last);
                     woken.try_recv().unwrap_or(last.at)
                 }
@@ -338,84 +316,6 @@ struct Waiting<'a> {
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         lock(&self.feed.last).waiters.remove(self.filter, self.id);
-    }
-}
-
-/// The place of one consumer in a feed. The default begins with a reset.
-#[derive(Default)]
-pub(super) struct FeedCursor {
-    /// The position in the ring, or `None` before the initial reset.
-    position: Option<u64>,
-    /// The consumer has all changes up to this version, which may be ahead of this node.
-    known: u64,
-    /// The consumer's cursor, until this node has reached and checked it.
-    unchecked: Option<Cursor>,
-}
-
-/// Receives the latest state and the next change, under the feed's lock. A reset has no change.
-pub(super) type Visit<'a> = &'a mut (dyn FnMut(&SharedState, Option<&dyn Any>) + Send);
-
-impl FeedCursor {
-    /// Opens a feed for this node, which continues after `from` if it can.
-    pub(super) fn open(feed: &Feed, from: Cursor) -> Self {
-        let mut last = lock(&feed.last);
-        last.ring.least = MAX_HELD;
-        Self {
-            position: last.ring.position_after(from.after),
-            known: from.after,
-            unchecked: Some(from),
-        }
-    }
-
-    pub(super) fn known(&self) -> u64 {
-        self.known
-    }
-
-    /// Makes the next step a reset.
-    pub(super) fn reset(&mut self) {
-        self.position = None;
-    }
-
-    /// Visits the next step, if there is one, and returns its cursor.
-    ///
-    /// `is_ahead` means that this node had not applied the version `known` when the wait began.
-    pub(super) fn next(&mut self, feed: &Feed, is_ahead: bool, visit: Visit<'_>) -> Option<Cursor> {
-        let last = lock(&feed.last);
-        let ring = &last.ring;
-        // The first publication resets every feed.
-        let is_reached = last.at != Cursor::START && (!is_ahead || last.at.after >= self.known);
-        let from = self.unchecked.take_if(|_| is_reached);
-        if from.is_some_and(|from| from.is_partial || !last.continues(&from)) {
-            self.position = None;
-        }
-        while let Some(at) = self.position {
-            let version = match ring.at(at) {
-                Ok(held) => held?,
-                Err(Missing) => break,
-            };
-            self.position = Some(at + 1);
-            if version <= self.known {
-                continue;
-            }
-            let is_partial = ring.at(at + 1) == Ok(Some(version));
-            let cursor = Cursor {
-                after: version,
-                is_partial,
-                ..last.at
-            };
-            visit(&last.state, Some(ring.change(at)));
-            return Some(cursor);
-        }
-        let end = ring.end();
-        self.position = Some(end);
-        self.known = last.at.after;
-        self.unchecked = None;
-        let cursor = Cursor {
-            after: ring.version_before(end),
-            ..last.at
-        };
-        visit(&last.state, None);
-        Some(cursor)
     }
 }
 

@@ -103,6 +103,10 @@ fn large_entry_continues_in_next_batch() {
     assert_eq!(elements(&second), [PAGE_ROWS.to_string()]);
     assert_eq!(second.changes[0].0, (2, PAGE_ROWS + 1));
     assert_eq!(second.next, after(2));
+
+    // A batch that is full at the end of an entry leaves nothing of that entry open.
+    publish(&feed, [(3, "x".repeat(BATCH_BYTES)), (4, String::new())]);
+    assert_eq!(batch(&feed, after(2)).unwrap().next, after(3));
 }
 
 #[test]
@@ -120,10 +124,10 @@ fn full_ring_drops_oldest_changes() {
         assert!(batch(&feed, after(2)).is_some());
 
         // An entry that overflows the ring leaves a gap, also for a feed that was up to date.
-        let end = lock(&feed.last).ring.end();
+        let gaps = feed.gaps();
         publish(&feed, (0..=capacity).map(|_| (last + 2, "")));
         assert!(batch(&feed, after(last + 1)).is_none());
-        assert_eq!(lock(&feed.last).ring.at(end), Err(Missing));
+        assert_eq!(feed.gaps(), gaps + 1);
     }
 }
 
@@ -133,7 +137,7 @@ fn large_changes_are_dropped_unless_this_node_streams_them() {
     for is_streamed in [false, true] {
         let feed = feed();
         if is_streamed {
-            FeedCursor::open(&feed, Cursor::START);
+            feed.note_streamed();
         }
         publish(&feed, [(2, &large), (3, &large)]);
         assert_eq!(batch(&feed, after(1)).is_some(), is_streamed);
@@ -153,7 +157,7 @@ impl Wake for Woken {
 fn changes_of_other_keys_neither_wake_nor_outrun_a_watcher() {
     rt::simulated(1, async |_| {
         let feed = feed();
-        let deadline = rt::now() + Duration::from_secs(2);
+        let deadline = Some(rt::now() + Duration::from_secs(2));
         let [changed, quiet] = ["changed", "quiet"].map(|name| key(&feed, name));
         let woken = Arc::new(Woken(AtomicBool::new(false)));
         let waker = Waker::from(woken.clone());

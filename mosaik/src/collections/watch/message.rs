@@ -69,6 +69,12 @@ pub(crate) struct Position {
 pub(crate) type Mark = (u64, u32);
 
 impl Position {
+    /// The place at a user's cursor, or `None` if a reset must follow. A partial cursor does not say how much of its entry was seen.
+    pub(crate) fn resuming(cursor: Cursor) -> Option<Self> {
+        let needs_reset = cursor == Cursor::START || cursor.is_partial;
+        (!needs_reset).then(|| Self::after(cursor))
+    }
+
     /// The place after all changes of the cursor's entry.
     pub(crate) fn after(cursor: Cursor) -> Self {
         let cursor = Cursor {

@@ -143,7 +143,7 @@ impl Server<'_> {
                 if is_ahead && !self.catch_up().await {
                     return Ok(postponed(place).await);
                 }
-                if let Some(batch) = self.feed.wait(&filter, from, deadline).await {
+                if let Some(batch) = self.feed.wait(&filter, from, Some(deadline)).await {
                     return self.encode(batch);
                 }
             }

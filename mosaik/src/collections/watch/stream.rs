@@ -316,11 +316,7 @@ struct Reader {
 
 impl Reader {
     fn new(source: Box<dyn Source>, selection: Selection, cursor: Cursor) -> Self {
-        // A partial cursor of `changes_from` does not say how much of its entry was seen.
-        let place = match cursor == Cursor::START || cursor.is_partial {
-            true => Place::Start,
-            false => Place::After(Position::after(cursor)),
-        };
+        let place = Position::resuming(cursor).map_or(Place::Start, Place::After);
         Self {
             source,
             selection,
