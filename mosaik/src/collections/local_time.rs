@@ -18,42 +18,47 @@ pub(super) struct LocalTime {
     /// A time that the group had reached at the instant `at`, in milliseconds since 1970.
     reached: u64,
     at: Instant,
-    /// The wall clock at that instant. `None` once a command has arrived while this node was online, and so has brought
-    /// the present time.
+    /// The wall clock at that instant, until the estimate is confirmed for the first time.
     wall: Option<u64>,
+    /// The time of the last command.
+    command: u64,
+    /// Whether that command has arrived while this node was online, and so has brought the present time.
+    pub(super) is_confirmed: bool,
 }
 
 impl LocalTime {
     /// The estimate after a publication. `command` is the time of the last command, or 0 for a restored state.
     pub(super) fn after(before: Option<Self>, command: u64, is_online: bool) -> Self {
-        let is_new = command > before.map_or(0, |before| before.reached);
-        let is_from_leader =
-            (is_online && is_new) || before.is_some_and(|before| !before.uses_wall_clock());
-        let mut time = match before {
-            // The group's time runs at no less than 90 % of real time. So this command is old, as while a replica catches up.
-            Some(before) if before.reached.saturating_add(before.passed() / 10 * 9) >= command => {
-                before
+        if let Some(before) = before {
+            if command <= before.command {
+                return before;
             }
-            _ => Self {
-                reached: command,
-                at: rt::now(),
-                wall: Some(rt::unix_millis()),
-            },
-        };
-        if is_from_leader {
-            time.wall = None;
+            // The group's time usually runs at 90 % of real time or more, so this command is old, as while a replica
+            // catches up. But a leader that restarts with a slow clock loses its downtime, so an online node obeys.
+            let least = before.reached.saturating_add(before.passed() / 10 * 9);
+            if !is_online && command <= least {
+                return Self {
+                    command,
+                    is_confirmed: false,
+                    ..before
+                };
+            }
         }
-        time
+        let is_confirmed = is_online && command > 0;
+        let needs_wall = !is_confirmed && before.is_none_or(|before| before.wall.is_some());
+        Self {
+            reached: command,
+            at: rt::now(),
+            wall: needs_wall.then(rt::unix_millis),
+            command,
+            is_confirmed,
+        }
     }
 
     /// In milliseconds since 1970.
     pub(super) fn now(&self) -> u64 {
         let start = self.reached.max(self.wall.unwrap_or(0));
         start.saturating_add(self.passed())
-    }
-
-    pub(super) fn uses_wall_clock(&self) -> bool {
-        self.wall.is_some()
     }
 
     fn passed(&self) -> u64 {
@@ -78,4 +83,23 @@ pub(super) fn without_expired(state: &SharedState, now: u64) -> SharedState {
     let unshared = Arc::get_mut(&mut copy).expect("a new copy is not shared");
     while unshared.expire(&mut stamps, &mut *changes) > 0 {}
     copy
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn late_command_sets_the_time_back_only_while_online() {
+        rt::simulated(1, async |_| {
+            let before = LocalTime::after(None, 100_000, true);
+            rt::sleep(Duration::from_secs(60)).await;
+            let replayed = LocalTime::after(Some(before), 101_000, false);
+            assert!(replayed.now() >= 160_000 && !replayed.is_confirmed);
+            let live = LocalTime::after(Some(replayed), 102_000, true);
+            assert_eq!((live.now(), live.is_confirmed), (102_000, true));
+        });
+    }
 }

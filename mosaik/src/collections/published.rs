@@ -231,9 +231,9 @@ impl Published {
             .then(|| time.now())
     }
 
-    /// Whether reads hide expired keys by the wall clock, because no leader has supplied the group's time.
-    pub(super) fn uses_wall_clock(&self) -> bool {
-        self.load().time.is_some_and(|time| time.uses_wall_clock())
+    /// Whether reads hide expired keys by an estimate that no leader has confirmed.
+    pub(super) fn has_unconfirmed_time(&self) -> bool {
+        self.load().time.is_some_and(|time| !time.is_confirmed)
     }
 
     pub(super) fn set_online(&self, is_online: bool) {

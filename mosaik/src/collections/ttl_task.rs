@@ -52,7 +52,7 @@ async fn run(store: &Store) {
         }
 
         let next = *expiry.borrow();
-        let wait = match is_online && published.uses_wall_clock() {
+        let wait = match is_online && published.has_unconfirmed_time() {
             true => Some(Duration::ZERO),
             false => leadership.and_then(|leadership| leadership.wait(&next)),
         };
