@@ -23,6 +23,8 @@ use crate::collections::state::{
 
 /// The most open leases of a store, including those that wait for a lock.
 const MAX_LEASES: usize = 1 << 20;
+/// The part of that room which only the holders and waiters of locks may use, so that leaked leases block no lock.
+const KEPT_FOR_LOCKS: usize = 1 << 16;
 /// The most keys that one lease covers. One command removes them all.
 pub(super) const MAX_KEYS: usize = 4096;
 /// The most grace that a lease gains between two renewals, in milliseconds. So elections cannot keep a dead lease open.
@@ -114,7 +116,11 @@ impl Leases {
         wanted: Option<(usize, PeerId)>,
         now: Moment,
     ) -> bool {
-        if self.records.len() >= MAX_LEASES || self.records.contains_key(&id) {
+        let limit = match wanted {
+            Some(_) => MAX_LEASES,
+            None => MAX_LEASES - KEPT_FOR_LOCKS,
+        };
+        if self.records.len() >= limit || self.records.contains_key(&id) {
             return false;
         }
         let queued = wanted.map(|(lock, peer)| {
