@@ -9,6 +9,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
+use bytes::Bytes;
 use mosaik_base::{rt::lock, wire::Window};
 
 use super::{
@@ -131,6 +132,19 @@ impl LiveState {
         })
     }
 
+    /// Like `capture`, for a copy that is never encoded. Such a copy of a store holds its leases itself.
+    pub(super) fn capture_in_memory<S>(
+        &self,
+        selection: &Selection,
+        copy: impl FnOnce(&ErasedState) -> S,
+    ) -> StoredState<S> {
+        let running = self.running(selection);
+        let timers = self.timers.as_deref();
+        StoredState::capture(selection, timers, &self.annex, Bytes::new(), || {
+            copy(running)
+        })
+    }
+
     /// Captures the state between two entries, from any thread. The result writes the group's schema.
     pub(super) fn encoder(
         &self,
@@ -175,7 +189,7 @@ impl LiveState {
     pub(super) fn keep(&self, selection: &Selection) -> bool {
         let is_previous = selection.runs == Ok(Runs::Previous);
         let copy = self
-            .capture(selection, ErasedState::image)
+            .capture_in_memory(selection, ErasedState::image)
             .try_map(identity);
         let is_kept = copy.is_ok();
         self.set_checkpoint(copy.ok().map(|copy| Checkpoint { is_previous, copy }));

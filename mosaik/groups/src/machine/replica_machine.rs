@@ -142,7 +142,9 @@ impl Machine {
     pub(super) fn fork(&self) -> Result<Self, ErrorText> {
         let fork = self.blank();
         let selection = fork.schemas.get();
-        let copy = self.state.capture(&selection, ErasedState::duplicate);
+        let copy = self
+            .state
+            .capture_in_memory(&selection, ErasedState::duplicate);
         let running = fork.state.running(&selection);
         let copy = copy.try_map(|state| state.map(|state| running.replacement(state)))?;
         fork.state.install(copy);
@@ -331,7 +333,7 @@ impl Machine {
             let _in_step = self.state.in_step();
             let copy = self
                 .state
-                .capture(&self.schemas.get(), ErasedState::is_hidden);
+                .capture_in_memory(&self.schemas.get(), ErasedState::is_hidden);
             let is_hidden = copy.state;
             (!is_hidden).then(|| copy.into_timers())
         })
