@@ -295,7 +295,8 @@ pub(super) async fn put_item(
         }
         _ => return Ok(unwritable()),
     };
-    let query = Query::of(&uri);
+    // With a mistyped `lease`, the item would never vanish.
+    let query = Query::only(&uri, &[LEASE, TTL])?;
     if asks_for_expiry(&query) {
         let parts = Vec::from_iter([key].into_iter().chain(value));
         return Box::pin(target.put_expiring(&store, &parts, &query, &headers)).await;

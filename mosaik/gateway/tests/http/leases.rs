@@ -86,6 +86,7 @@ fn expiry_that_cannot_be_honoured_writes_nothing() {
         gateway.request("POST leases/shop/mine"),
         gateway.request(&format!("POST leases/shop/{id}?ttl=2h")),
         put("lease="),
+        put(&format!("leese={id}")),
         put("ttl=0s"),
         put(&format!("lease={id}&ttl=1s")),
         put(&format!("lease={id}")).header("If-Match", "*"),
