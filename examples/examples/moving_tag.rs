@@ -58,6 +58,7 @@ async fn main() -> anyhow::Result<()> {
     let gateway = node("gateway").build().await?;
 
     let mut servers = Vec::new();
+    let mut locks = Vec::new();
     let mut candidates = BTreeMap::new();
     for name in ["a", "b", "c"] {
         let builder = node(name).bootstrap([gateway.local().addr()]);
@@ -66,6 +67,11 @@ async fn main() -> anyhow::Result<()> {
         Venue { node: name }.serve(&network).detach();
         let lock = Lock::builder(&network, "primary").founders(3).writer();
         candidates.insert(name, lock.hold(move |_| act_as_primary(network.clone())));
+        locks.push(lock);
+    }
+    // No node has the tag before the lock's group is founded, which can take seconds on a busy machine.
+    for lock in &locks {
+        lock.when().online().await;
     }
 
     let venue = Venue::client(&gateway);
