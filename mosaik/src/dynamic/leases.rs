@@ -44,7 +44,7 @@ impl Store {
         granted.map_err(|error| Error::of_method(error, true))
     }
 
-    /// Starts a lease's duration anew, and returns that duration. Returns `None` if the lease has ended.
+    /// Renews a lease for its full duration, and returns that duration. Returns `None` if the lease has ended.
     ///
     /// # Errors
     /// Fails as a [command](super::Group::command) does. A repetition is always safe.

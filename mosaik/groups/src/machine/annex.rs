@@ -37,7 +37,7 @@ pub struct Annex {
     /// ages. The last request belongs to the newest key, and a key from before level 6 has none.
     requests: VecMap<String, VecDeque<Request>>,
     /// The [encoded leases](super::Application::encode_leases) of a store. A running store holds them in its state, so
-    /// each copy of that state fills this field anew.
+    /// this field is filled from that state whenever the state is stored.
     pub(super) leases: Bytes,
 }
 

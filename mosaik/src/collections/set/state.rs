@@ -123,7 +123,7 @@ impl<T: Key> SetState<T> {
             match self.elements.get(&element).copied() {
                 None => edit.changes.record(|| SetChange::Inserted(element.clone())),
                 Some(Stamp::NEVER) => continue,
-                // Whoever inserts an element without a lease expects it to stay.
+                // An insert without a lease makes the element permanent, so its old lease must not remove it.
                 Some(tag) => self.leased.forget(tag),
             }
             self.elements.insert(element, Stamp::NEVER);

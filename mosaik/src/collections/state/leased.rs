@@ -114,7 +114,7 @@ impl Insertion {
 /// Why a lease ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// Nobody has renewed the lease in time.
+    /// The lease was not renewed in time.
     Expired,
     /// A command has ended the lease.
     Revoked,

@@ -304,7 +304,7 @@ impl Groups {
     /// group received but did not answer is not applied again.
     ///
     /// Event followers get a `Reset`, and a caller whose command got no response has to check the
-    /// state. Each imported lease starts anew with its keys and its lock, and values with a time to
+    /// state. Each imported lease is renewed, with its keys and its lock, and values with a time to
     /// live expire at their original time.
     ///
     /// # Errors

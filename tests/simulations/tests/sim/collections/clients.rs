@@ -194,7 +194,7 @@ fn client_of_a_minority_fails_and_never_reads_stale() -> anyhow::Result<()> {
 }
 
 #[test]
-fn crash_of_a_client_removes_its_keys_and_passes_its_lock_on() -> anyhow::Result<()> {
+fn crashed_client_loses_keys_and_lock() -> anyhow::Result<()> {
     Simulation::DEFAULT.run(async |world| {
         let site = Site::start(world).await;
         let [doomed, survivor] = &site.clients;
@@ -332,7 +332,7 @@ fn older_client_skips_new_fields_and_never_erases_them() -> anyhow::Result<()> {
 }
 
 #[test]
-fn newer_client_gets_defaults_and_errors_for_what_the_store_lacks() -> anyhow::Result<()> {
+fn newer_client_gets_defaults_or_errors() -> anyhow::Result<()> {
     Simulation::DEFAULT.run(async |world| {
         let member = node(world, &[]).await;
         let thin = node(world, &[&member]).await;

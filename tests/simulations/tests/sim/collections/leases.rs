@@ -215,7 +215,7 @@ fn elections_do_not_renew_a_dead_holders_lock() {
 }
 
 #[test]
-fn waiters_get_the_lock_in_order_and_dead_ones_delay_it_once() {
+fn lock_with_dead_waiters_passes_in_order() {
     Simulation::DEFAULT.run(async |world| {
         let site = Site::start(world, 3).await;
         let first = within(site.stores[0].lock.acquire(SECOND * 60))
@@ -341,7 +341,7 @@ fn import_brings_leases_with_their_keys_and_locks() {
         within(import).await.unwrap();
         assert!(site.is_registered().await);
         assert_eq!(store.lock.holder().map(|holder| holder.token), Some(token));
-        // Nobody renews the imported leases.
+        // The imported leases have no holders, so they are not renewed.
         let _next = within(store.lock.acquire(LEASE)).await.unwrap();
         assert!(!site.is_registered().await);
     });

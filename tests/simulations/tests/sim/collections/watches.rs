@@ -81,7 +81,7 @@ fn set(key: &str, value: u64) -> Change<String, u64> {
 }
 
 #[test]
-fn watch_yields_matching_entries_and_resumes_on_any_replica() {
+fn filtered_watch_resumes_on_any_replica() {
     Simulation::DEFAULT.run(async |world| {
         let site = Site::start(world).await;
         let map = &site.maps[0];
