@@ -33,8 +33,8 @@ use super::{
     store_state::{DecodedPart, States},
 };
 use crate::groups::{
-    Application, AskError, ConversionCursor, Ctx, Cursor, Here, Interface, LEASE, LEASED, Program,
-    Rebase, Reply, Role, TRANSACTION, Unencodable, Unknown, layer::refuse, number,
+    Application, AskError, ConversionCursor, Ctx, Cursor, EncodeLeases, Here, Interface, LEASE,
+    LEASED, Program, Rebase, Reply, Role, TRANSACTION, Unencodable, Unknown, layer::refuse, number,
 };
 
 /// Describes the collections of a store.
@@ -458,8 +458,8 @@ impl<L: Layout> Application for Replica<L> {
         store.slots.filled()
     }
 
-    fn encode_leases(store: &Self, rules: &Rules) -> Result<Vec<u8>, ErrorText> {
-        annex::encode(&store.slots, rules)
+    fn copy_leases(store: &Self, rules: &Arc<Rules>) -> Option<EncodeLeases> {
+        annex::copy(&store.slots, rules.clone())
     }
 
     fn load_leases(store: &mut Self, leases: &[u8]) -> Result<(), ErrorText> {

@@ -153,7 +153,7 @@ pub use mosaik_groups::machine::timers::{Timer, TimerKey};
 pub use mosaik_groups::machine::{Application, Ctx, StateMachine};
 #[doc(hidden)]
 pub use mosaik_groups::machine::{
-    AskError, Here, Interface, Previous, Rebase, Reply, Unencodable, Unknown, number,
+    AskError, EncodeLeases, Here, Interface, Previous, Rebase, Reply, Unencodable, Unknown, number,
 };
 pub use mosaik_groups::proto::cursor::Cursor;
 #[doc(hidden)]

@@ -9,7 +9,7 @@
 //!
 //! An empty annex is not stored, so the snapshots and exports of earlier versions have the same form.
 
-use std::{collections::VecDeque, io, num::NonZeroU64};
+use std::{borrow::Cow, collections::VecDeque, io, num::NonZeroU64};
 
 use bytes::Bytes;
 use mosaik_base::{
@@ -19,8 +19,9 @@ use mosaik_base::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::EncodeLeases;
 use crate::{
-    common::principal::Principal,
+    common::{guard::guarded, principal::Principal},
     proto::level::Level,
     schema::{GroupSchema, Setting},
 };
@@ -36,8 +37,7 @@ pub struct Annex {
     /// For each table of idempotency keys, by its name in the group's schema, the requests in the order of their keys'
     /// ages. The last request belongs to the newest key, and a key from before level 6 has none.
     requests: VecMap<String, VecDeque<Request>>,
-    /// The [encoded leases](super::Application::encode_leases) of a store. A running store holds them in its state, so
-    /// this field is filled from that state whenever the state is stored.
+    /// The encoded leases of a store. This is empty on a running replica, whose state holds the leases.
     pub(super) leases: Bytes,
 }
 
@@ -60,6 +60,15 @@ impl Request {
 impl Annex {
     pub(super) fn is_empty(&self) -> bool {
         self.requests.is_empty() && self.leases.is_empty()
+    }
+
+    /// Returns the annex as it is stored, which includes the leases that were copied from a running store.
+    pub(super) fn with(&self, leases: Option<&EncodeLeases>) -> Result<Cow<'_, Self>, ErrorText> {
+        let mut annex = Cow::Borrowed(self);
+        if let Some(encode) = leases {
+            annex.to_mut().leases = guarded(encode).flatten()?.into();
+        }
+        Ok(annex)
     }
 
     /// The request whose key has `newer` keys after it.

@@ -23,6 +23,9 @@ pub(super) const MAX_OUTPUT: usize = 8 * 1024 * 1024;
 /// milliseconds.
 pub type Rebase<I> = Box<dyn FnOnce(&mut I, (u64, u64))>;
 
+/// Owns a copy of a store's leases, and encodes it for the annex.
+pub type EncodeLeases = Box<dyn Fn() -> Result<Vec<u8>, ErrorText> + Send>;
+
 /// Checks that an encoded image can be decoded, without building the image.
 pub(crate) type ReadItems = fn(&mut Window<'_>) -> Result<(), ErrorText>;
 
@@ -154,11 +157,10 @@ pub trait Application: Default + Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Encodes the leases of a store for the annex, because the encoding of its image has no room for them. Returns no
-    /// bytes if no lease is open.
+    /// Copies the open leases of a store, if any, because the encoding of its image has no room for them.
     #[doc(hidden)]
-    fn encode_leases(_store: &Self, _rules: &Rules) -> Result<Vec<u8>, ErrorText> {
-        Ok(Vec::new())
+    fn copy_leases(_store: &Self, _rules: &Arc<Rules>) -> Option<EncodeLeases> {
+        None
     }
 
     /// Adds the leases to a store that has just been decoded.

@@ -11,7 +11,6 @@ use std::{
     },
 };
 
-use bytes::Bytes;
 use mosaik_base::{
     error_text::{ErrorText, error_text},
     rt,
@@ -21,7 +20,7 @@ use mosaik_base::{
 
 use super::{
     Ctx,
-    application::{AskError, Released, Reply, Unencodable, Unknown},
+    application::{AskError, EncodeLeases, Released, Reply, Unencodable, Unknown},
     captured::Captured,
     decoded::{DecodedBatch, Queue},
     entry::{MAX_CALLS_OUTPUT, MAX_COMMANDS},
@@ -227,21 +226,15 @@ impl ErasedState {
         // A clone of an `Arc<Mutex<_>>` would let the copy change this state.
         let bytes = self.captured(Ok(image)).into_bytes();
         let bytes = bytes.map_err(ErrorText::of)?;
-        let state = state_of(self.of, &bytes).and_then(|state| with_leases(state, &self.leases()));
-        state.map_err(ErrorText::of)
+        let leases = match self.copy_leases() {
+            Some(encode) => guarded(encode).flatten()?,
+            None => Vec::new(),
+        };
+        state_in(self.of, &mut Window::of(&bytes), Level::CURRENT, &leases).map_err(ErrorText::of)
     }
 
-    /// The encoded leases, if the state is a store.
-    pub(super) fn leases(&self) -> Bytes {
-        let slot = self.local.shared.read();
-        match guarded(|| slot.state.encode_leases(&self.rules)).flatten() {
-            Ok(leases) => leases.into(),
-            Err(why) => {
-                // Only a key can fail. That key also fails the encoding of the state, so nothing is stored without its leases.
-                tracing::error!(%why, "a leased key cannot be encoded");
-                Bytes::new()
-            }
-        }
+    pub(super) fn copy_leases(&self) -> Option<EncodeLeases> {
+        self.local.shared.read().state.copy_leases(&self.rules)
     }
 
     pub(super) fn rules(&self) -> &Arc<Rules> {
@@ -375,15 +368,16 @@ impl ErasedState {
         Box::new(digest)
     }
 
-    /// Decodes a state for a group at this level. Nothing changes until the caller runs its [replacement](Self::replacement).
+    /// Decodes a state for a group at this level. Nothing changes until the caller runs the result.
     pub(super) fn decode(
         &self,
         window: &mut Window<'_>,
         level: Level,
-    ) -> Result<Box<dyn DynState>, RestoreError> {
+        leases: &[u8],
+    ) -> Result<Replace, RestoreError> {
         let is_large = window.remaining() as u64 >= rt::LARGE_ENCODING;
         self.is_large.store(is_large, Relaxed);
-        state_in(self.of, window, level)
+        state_in(self.of, window, level, leases).map(|state| self.replacement(state))
     }
 
     /// Returns the step that puts `state` in the place of this state. Both must have the same type.
@@ -394,7 +388,7 @@ impl ErasedState {
 
     /// Decodes a state and its leases only to check them.
     pub(super) fn check_state(&self, bytes: &[u8], leases: &[u8]) -> Result<(), RestoreError> {
-        let state = with_leases(state_of(self.of, bytes)?, leases)?;
+        let state = state_in(self.of, &mut Window::of(bytes), Level::CURRENT, leases)?;
         guarded(|| drop(state)).map_err(|message| RestoreError::Panicked {
             message: message.into(),
         })
@@ -490,31 +484,27 @@ fn replace(shared: &SharedState, mut state: Box<dyn DynState>) {
 }
 
 pub(super) fn state_of(of: &StateType, bytes: &[u8]) -> Result<Box<dyn DynState>, RestoreError> {
-    state_in(of, &mut Window::of(bytes), Level::CURRENT)
+    state_in(of, &mut Window::of(bytes), Level::CURRENT, &[])
 }
 
+/// Decodes a state, and completes a store with the `leases` from its annex.
 fn state_in(
     of: &StateType,
     window: &mut Window<'_>,
     allowed: Level,
+    leases: &[u8],
 ) -> Result<Box<dyn DynState>, RestoreError> {
-    let restored = guarded(|| Ok(decode_image(of, window, allowed)?.into_state()));
+    let unreadable = |why| RestoreError::Schema(error_text!("the leases cannot be read: {why}"));
+    let restored = guarded(|| {
+        let mut state = decode_image(of, window, allowed)?.into_state();
+        if !leases.is_empty() {
+            state.load_leases(leases).map_err(unreadable)?;
+        }
+        Ok(state)
+    });
     restored.map_err(|message| RestoreError::Panicked {
         message: message.into(),
     })?
-}
-
-/// Completes a decoded state with the leases from its annex.
-pub(super) fn with_leases(
-    mut state: Box<dyn DynState>,
-    leases: &[u8],
-) -> Result<Box<dyn DynState>, RestoreError> {
-    if !leases.is_empty() {
-        let loaded = guarded(|| state.load_leases(leases)).flatten();
-        loaded
-            .map_err(|why| RestoreError::Schema(error_text!("the leases cannot be read: {why}")))?;
-    }
-    Ok(state)
 }
 
 /// Runs a command or a timer between the hooks of the state's layer.

@@ -9,14 +9,13 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
-use bytes::Bytes;
 use mosaik_base::{rt::lock, wire::Window};
 
 use super::{
     AnyLocal, Program, StateType,
     annex::Annex,
     captured::Captured,
-    erased_state::{ErasedState, Replace, with_leases},
+    erased_state::{ErasedState, Replace},
     error::RestoreError,
     previous::PreviousState,
     state_type::DynImage,
@@ -127,22 +126,8 @@ impl LiveState {
     ) -> StoredState<S> {
         let running = self.running(selection);
         let timers = self.timers.as_deref();
-        StoredState::capture(selection, timers, &self.annex, running.leases(), || {
-            copy(running)
-        })
-    }
-
-    /// Like `capture`, for a copy that is never encoded. Such a copy of a store holds its leases itself.
-    pub(super) fn capture_in_memory<S>(
-        &self,
-        selection: &Selection,
-        copy: impl FnOnce(&ErasedState) -> S,
-    ) -> StoredState<S> {
-        let running = self.running(selection);
-        let timers = self.timers.as_deref();
-        StoredState::capture(selection, timers, &self.annex, Bytes::new(), || {
-            copy(running)
-        })
+        let leases = running.copy_leases();
+        StoredState::capture(selection, timers, &self.annex, leases, || copy(running))
     }
 
     /// Captures the state between two entries, from any thread. The result writes the group's schema.
@@ -164,10 +149,8 @@ impl LiveState {
     ) -> Result<StoredState<Replace>, RestoreError> {
         let level = selection.state.level;
         let running = self.running(selection);
-        let read = |window: &mut Window<'_>| running.decode(window, level);
-        let stored = StoredState::decode(selection, window, read, RestoreError::Schema)?;
-        let leases = stored.leases();
-        stored.try_map(|state| with_leases(state, &leases).map(|state| running.replacement(state)))
+        let read = |window: &mut Window<'_>, leases: &[u8]| running.decode(window, level, leases);
+        StoredState::decode(selection, window, read, RestoreError::Schema)
     }
 
     /// The caller must hold [`in_step`](Self::in_step), or an export could pair the new state with the old timers.
@@ -189,7 +172,7 @@ impl LiveState {
     pub(super) fn keep(&self, selection: &Selection) -> bool {
         let is_previous = selection.runs == Ok(Runs::Previous);
         let copy = self
-            .capture_in_memory(selection, ErasedState::image)
+            .capture(selection, ErasedState::image)
             .try_map(identity);
         let is_kept = copy.is_ok();
         self.set_checkpoint(copy.ok().map(|copy| Checkpoint { is_previous, copy }));

@@ -69,7 +69,7 @@ mod used_commands;
 
 pub use application::Application;
 #[doc(hidden)]
-pub use application::{AskError, Rebase, Reply, Unencodable, Unknown};
+pub use application::{AskError, EncodeLeases, Rebase, Reply, Unencodable, Unknown};
 pub(crate) use applier::{Applier, Judge};
 pub use ctx::Ctx;
 pub(crate) use draft::{Draft, DraftError};

@@ -24,9 +24,7 @@ use super::{
     captured::Captured,
     ctx::Requests,
     emitter::Emitter,
-    erased_state::{
-        BatchNotes, BatchOutput, ErasedState, IndependentCalls, Numbers, Replace, with_leases,
-    },
+    erased_state::{BatchNotes, BatchOutput, ErasedState, IndependentCalls, Numbers, Replace},
     error::{CheckError, CommandError, FireError, QueryError, RestoreError, SwitchError},
     interface::{SizeLimit, declared_name},
     layer::{AnyState, Layer},
@@ -142,9 +140,7 @@ impl Machine {
     pub(super) fn fork(&self) -> Result<Self, ErrorText> {
         let fork = self.blank();
         let selection = fork.schemas.get();
-        let copy = self
-            .state
-            .capture_in_memory(&selection, ErasedState::duplicate);
+        let copy = self.state.capture(&selection, ErasedState::duplicate);
         let running = fork.state.running(&selection);
         let copy = copy.try_map(|state| state.map(|state| running.replacement(state)))?;
         fork.state.install(copy);
@@ -333,7 +329,7 @@ impl Machine {
             let _in_step = self.state.in_step();
             let copy = self
                 .state
-                .capture_in_memory(&self.schemas.get(), ErasedState::is_hidden);
+                .capture(&self.schemas.get(), ErasedState::is_hidden);
             let is_hidden = copy.state;
             (!is_hidden).then(|| copy.into_timers())
         })
@@ -552,9 +548,8 @@ impl Machine {
         let selection = self.schemas.get();
         let stored = StoredState::split(&selection, bytes)?;
         let own = read_state(&selection, stored.state).map_err(RestoreError::Schema)?;
-        self.state
-            .running(&selection)
-            .check_state(&own, &stored.leases())
+        let leases = stored.leases().map_err(RestoreError::Schema)?;
+        self.state.running(&selection).check_state(&own, &leases)
     }
 
     /// Converts an exported state from an older schema to the current types, as a switch does.
@@ -707,10 +702,11 @@ impl Machine {
     /// Checks that a switch would succeed, and changes nothing.
     pub(crate) fn check_switch(&self, switch: &Switch) -> Result<(), SwitchError> {
         self.outage().between_undos(CHECK_RETRIES, || {
-            let leases = self.timers_after(switch)?.leases();
+            let timers = self.timers_after(switch)?;
             let (_, Some(state)) = self.prepare(switch, false, &mut Losses::new())? else {
                 return Ok(());
             };
+            let leases = timers.leases().map_err(SwitchError::Failed)?;
             self.state
                 .current
                 .check_state(&state, &leases)
@@ -727,12 +723,15 @@ impl Machine {
         let timers = self.timers_after(switch)?;
         let running = self.state.running(&next);
         let replace: Replace = match state {
-            Some(state) => read_state(&next, &state)
-                .map_err(RestoreError::Schema)
-                .and_then(|own| running.decode(&mut Window::of(&own), next.state.level))
-                .and_then(|state| with_leases(state, &timers.leases()))
-                .map(|state| running.replacement(state))
-                .map_err(|error| SwitchError::Failed(ErrorText::of(error)))?,
+            Some(state) => {
+                let leases = timers.leases().map_err(SwitchError::Failed)?;
+                read_state(&next, &state)
+                    .map_err(RestoreError::Schema)
+                    .and_then(|own| {
+                        running.decode(&mut Window::of(&own), next.state.level, &leases)
+                    })
+                    .map_err(|error| SwitchError::Failed(ErrorText::of(error)))?
+            }
             // The state stays as it is, and only its timers change.
             None => Box::new(|| {}),
         };

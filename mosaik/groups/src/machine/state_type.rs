@@ -6,6 +6,7 @@
 use std::{
     any::{Any, TypeId, type_name},
     io, mem,
+    sync::Arc,
 };
 
 use mosaik_base::{
@@ -15,7 +16,7 @@ use mosaik_base::{
 };
 
 use super::{
-    Application, AskError, Ctx, Interface, Reply,
+    Application, AskError, Ctx, EncodeLeases, Interface, Reply,
     application::ReadItems,
     decoded::{WithQueue, with_queue},
     layer::Layer,
@@ -133,7 +134,7 @@ pub(super) trait DynState: Any + Send + Sync {
 
     fn filled_slots(&self) -> Vec<usize>;
 
-    fn encode_leases(&self, rules: &Rules) -> Result<Vec<u8>, ErrorText>;
+    fn copy_leases(&self, rules: &Arc<Rules>) -> Option<EncodeLeases>;
 
     fn load_leases(&mut self, leases: &[u8]) -> Result<(), ErrorText>;
 
@@ -181,8 +182,8 @@ impl<M: Application> DynState for M {
         <M as Application>::filled_slots(self)
     }
 
-    fn encode_leases(&self, rules: &Rules) -> Result<Vec<u8>, ErrorText> {
-        <M as Application>::encode_leases(self, rules)
+    fn copy_leases(&self, rules: &Arc<Rules>) -> Option<EncodeLeases> {
+        <M as Application>::copy_leases(self, rules)
     }
 
     fn load_leases(&mut self, leases: &[u8]) -> Result<(), ErrorText> {

@@ -13,7 +13,7 @@ use std::{
     borrow::Cow,
     cell::Cell,
     convert::identity,
-    io,
+    io, mem,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -28,7 +28,7 @@ use mosaik_base::{
 
 use super::{
     annex::Annex,
-    application::Unencodable,
+    application::{EncodeLeases, Unencodable},
     captured::Captured,
     erased_state::{Digest, Replace},
     error::RestoreError,
@@ -57,6 +57,8 @@ pub(super) struct StoredState<S> {
     pub(super) state: S,
     trailer: Trailer,
     annex: Annex,
+    /// The leases of a running store. They enter the annex only when it is needed, so that no command waits for their encoding.
+    leases: Option<EncodeLeases>,
 }
 
 impl<S> StoredState<S> {
@@ -65,32 +67,33 @@ impl<S> StoredState<S> {
         selection: &Selection,
         timers: Option<&SharedTimers>,
         annex: &Mutex<Annex>,
-        leases: Bytes,
+        leases: Option<EncodeLeases>,
         copy: impl FnOnce() -> S,
     ) -> Self {
         let timers = timers
             .filter(|_| has_timers(selection))
             .map(|timers| lock(&timers.pending).clone());
-        let mut annex = lock(annex).clone();
-        annex.leases = leases;
+        let annex = lock(annex).clone();
         Self {
             state: copy(),
             trailer: Trailer { timers },
             annex,
+            leases,
         }
     }
 
     /// Decodes a stored state, with only a part of its bytes in memory.
     ///
-    /// `read` gets the user's state in the program's types, and must read it to its end. `unfit` wraps
-    /// all other errors.
+    /// `read` gets the user's state in the program's types and its encoded leases, and must read the state to its end.
+    /// `unfit` wraps all other errors.
     pub(super) fn decode<E>(
         selection: &Selection,
         window: &mut Window<'_>,
-        read: impl FnOnce(&mut Window<'_>) -> Result<S, E>,
+        read: impl FnOnce(&mut Window<'_>, &[u8]) -> Result<S, E>,
         unfit: fn(ErrorText) -> E,
     ) -> Result<Self, E> {
-        let annex = Annex::read(window).map_err(unfit)?;
+        let mut annex = Annex::read(window).map_err(unfit)?;
+        let leases = mem::take(&mut annex.leases);
         let reader = state_reader(selection).map_err(unfit)?;
         let gained = selection.translation.gained_len();
         let has_timers = has_timers(selection);
@@ -99,12 +102,13 @@ impl<S> StoredState<S> {
             if has_timers {
                 window.expect_trailer(Trailer::is_alone);
             }
-            let state = read(window)?;
+            let state = read(window, &leases)?;
             let trailer = Trailer::read(window, has_timers).map_err(unfit)?;
             return Ok(Self {
                 state,
                 trailer,
                 annex,
+                leases: None,
             });
         }
         let len = window.remaining();
@@ -118,7 +122,7 @@ impl<S> StoredState<S> {
         };
         let mut fetch = |_, out: &mut Vec<u8>| converter.fetch(out).map_err(io::Error::other);
         let mut converted = Window::fetching(len.max(1) as u64, &mut fetch);
-        let result = read(&mut converted);
+        let result = read(&mut converted, &leases);
         match converted.into_failure() {
             // To `read`, a failed conversion looks like an early end, so its error would mislead.
             Some(why) => Err(unfit(ErrorText::of(why))),
@@ -126,6 +130,7 @@ impl<S> StoredState<S> {
                 state: result?,
                 trailer: converter.trailer,
                 annex,
+                leases: None,
             }),
         }
     }
@@ -136,6 +141,7 @@ impl<S> StoredState<S> {
             state,
             trailer: self.trailer,
             annex: self.annex,
+            leases: self.leases,
         }
     }
 
@@ -148,6 +154,7 @@ impl<S> StoredState<S> {
             state: convert(self.state)?,
             trailer: self.trailer,
             annex: self.annex,
+            leases: self.leases,
         })
     }
 
@@ -168,9 +175,9 @@ impl<S> StoredState<S> {
         Ok(self)
     }
 
-    /// The encoded leases, which a decoded store still lacks.
-    pub(super) fn leases(&self) -> Bytes {
-        self.annex.leases.clone()
+    /// The encoded leases of a store that was captured or split.
+    pub(super) fn leases(&self) -> Result<Bytes, ErrorText> {
+        Ok(self.annex.with(self.leases.as_ref())?.leases.clone())
     }
 
     /// The pending timers, for an operator who lists them.
@@ -192,6 +199,7 @@ impl<'a> StoredState<&'a [u8]> {
             state,
             trailer,
             annex,
+            leases: None,
         })
     }
 }
@@ -214,6 +222,7 @@ impl StoredState<Captured> {
             state: own,
             trailer,
             annex,
+            leases,
         } = self;
         let writing = selection.clone();
         let round_trip = Arc::downgrade(&own.round_trip);
@@ -221,6 +230,9 @@ impl StoredState<Captured> {
             encode: Box::new(move |to| {
                 let write_state =
                     |to: &mut dyn io::Write| write_converted(&writing, &own.encode, to);
+                let annex = annex
+                    .with(leases.as_ref())
+                    .map_err(|why| Unencodable::state(why.into()))?;
                 let losses = annex.write_before(to, write_state)?;
                 if let Some(round_trip) = round_trip.upgrade().filter(|_| !losses.is_empty()) {
                     round_trip.keep_unconverted(&own.encode)?;
@@ -228,7 +240,8 @@ impl StoredState<Captured> {
                 trailer.write(to)
             }),
             read_back: Box::new(move |window| {
-                StoredState::decode(&selection, window, own.read_back, identity).map(drop)
+                let read = |window: &mut Window<'_>, _: &[u8]| (own.read_back)(window);
+                StoredState::decode(&selection, window, read, identity).map(drop)
             }),
             round_trip: own.round_trip,
         }
@@ -239,10 +252,7 @@ impl StoredState<Replace> {
     /// Replaces a replica's state, its timers and its annex.
     pub(super) fn install(self, timers: Option<&SharedTimers>, annex: &Mutex<Annex>) {
         (self.state)();
-        let mut installed = self.annex;
-        // The state has its leases already.
-        installed.leases = Bytes::new();
-        *lock(annex) = installed;
+        *lock(annex) = self.annex;
         if let Some(timers) = timers {
             *lock(&timers.pending) = self.trailer.timers.unwrap_or_default();
         }
@@ -322,11 +332,12 @@ impl StoredState<u64> {
 impl<S> StoredState<S> {
     fn extend_digest(&self, of_state: u64) -> Result<u64, ErrorText> {
         let digest = self.trailer.digest(of_state)?;
+        let annex = self.annex.with(self.leases.as_ref())?;
         // Recordings store the digests of states from before the annex.
-        if self.annex.is_empty() {
+        if annex.is_empty() {
             return Ok(digest);
         }
-        wire::digest(&(digest, &self.annex), &[]).map_err(ErrorText::of)
+        wire::digest(&(digest, &*annex), &[]).map_err(ErrorText::of)
     }
 }
 

@@ -3,9 +3,11 @@
 //! The encodings of the collections were released before leases existed, so they hold a leased key like any other. The
 //! annex says which keys have a lease. Keys keep their encoding across schema migrations, so it needs no conversion.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use mosaik_base::{
-    error_text::ErrorText,
+    error_text::{ErrorText, error_text},
     wire::{self, Rules},
 };
 use serde::{Deserialize, Serialize};
@@ -14,9 +16,12 @@ use super::{
     commands::lock_at,
     table::{Clock, Leases, Record},
 };
-use crate::collections::{
-    slots::Slots,
-    state::leased::{LeaseId, Standing},
+use crate::{
+    collections::{
+        slots::Slots,
+        state::leased::{LeaseId, Standing},
+    },
+    groups::EncodeLeases,
 };
 
 const UNSOUND: &str = "they contradict each other, or the store's collections";
@@ -30,22 +35,27 @@ pub(crate) struct Saved {
     keys: Vec<(usize, LeaseId, Bytes)>,
 }
 
-/// Returns no bytes if no lease is open.
-pub(crate) fn encode(slots: &Slots, rules: &Rules) -> Result<Vec<u8>, ErrorText> {
+/// Copies the leases without visiting them, for an encoding on another thread. Returns `None` if no lease is open.
+pub(crate) fn copy(slots: &Slots, rules: Arc<Rules>) -> Option<EncodeLeases> {
     if slots.leases.is_empty() {
-        return Ok(Vec::new());
+        return None;
     }
-    let mut keys = Vec::new();
-    for index in 0..slots.count() {
-        let leased = slots.state(index).leased_keys(rules)?;
-        keys.extend(leased.into_iter().map(|(lease, key)| (index, lease, key)));
-    }
-    let saved = Saved {
-        clock: slots.leases.clock(),
-        records: slots.leases.records(),
-        keys,
-    };
-    wire::encode(&saved).map_err(ErrorText::of)
+    let contents = slots.contents();
+    Some(Box::new(move || {
+        let mut keys = Vec::new();
+        for (index, state) in contents.states.iter().enumerate() {
+            let leased = state.leased_keys(&rules);
+            let leased =
+                leased.map_err(|why| error_text!("a leased key cannot be encoded: {why}"))?;
+            keys.extend(leased.into_iter().map(|(lease, key)| (index, lease, key)));
+        }
+        let saved = Saved {
+            clock: contents.leases.clock(),
+            records: contents.leases.records(),
+            keys,
+        };
+        wire::encode(&saved).map_err(ErrorText::of)
+    }))
 }
 
 /// Adds the leases to collections that have just been decoded.

@@ -1,10 +1,8 @@
 //! Tests of the lease clock, and of leases in a store's state machine.
 
-use mosaik_base::{
-    id::PeerId,
-    schema::Schema,
-    wire::{self, Rules},
-};
+use std::sync::Arc;
+
+use mosaik_base::{id::PeerId, schema::Schema, wire};
 use mosaik_net::declare::SchemaSource;
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -152,7 +150,8 @@ impl Fixture {
     }
 
     fn annex(&self) -> Vec<u8> {
-        Store::encode_leases(&self.store, &Rules::default()).unwrap()
+        let copy = Store::copy_leases(&self.store, &Arc::default());
+        copy.map_or_else(Vec::new, |encode| encode().unwrap())
     }
 
     /// Passes the store through its stored form.
@@ -324,6 +323,18 @@ fn import_restarts_each_lease_on_the_new_clocks() {
     assert_eq!(store.keys()[0], [1]);
     store.wait(1);
     assert!(store.keys()[0].is_empty());
+}
+
+#[test]
+fn copy_of_leases_ignores_later_commands() {
+    let mut store = Fixture::default();
+    store.lease(LeaseWrite::Grant(A, 5_000));
+    store.put(A, 1, Mode::Insert);
+    let before = store.annex();
+    let encode = Store::copy_leases(&store.store, &Arc::default()).unwrap();
+    store.put(A, 2, Mode::Insert);
+    store.lease(LeaseWrite::Revoke(A));
+    assert_eq!(encode().unwrap(), before);
 }
 
 #[test]
