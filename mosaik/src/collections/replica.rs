@@ -409,6 +409,10 @@ impl<L: Layout> Application for Replica<L> {
     ) -> Result<(), Unencodable> {
         let slots = &mut *self.slots;
         let expired = slots.begin(ctx) + commands::begin(slots);
+        if expired > 0 {
+            // The command must not find a lock free that has waiters.
+            commands::pass_locks(slots);
+        }
         let result = match operation {
             Operation::Write(write) => L::States::write(write, 0, slots, reply),
             Operation::Insert(_, write, terms) => {

@@ -17,10 +17,7 @@ use super::{
     table::{Clock, Leases, Record},
 };
 use crate::{
-    collections::{
-        slots::Slots,
-        state::leased::{LeaseId, Standing},
-    },
+    collections::{slots::Slots, state::leased::LeaseId},
     groups::EncodeLeases,
 };
 
@@ -68,9 +65,10 @@ pub(crate) fn load(slots: &mut Slots, bytes: &[u8]) -> Result<(), ErrorText> {
     }
     slots.leases = Leases::restored(saved.clock, &saved.records).ok_or(UNSOUND)?;
     for (index, lease, key) in saved.keys {
-        if index >= slots.count() || slots.leases.standing(lease) == Standing::Ended {
+        if index >= slots.count() {
             return Err(UNSOUND.into());
         }
+        *slots.leases.most_keys(lease).ok_or(UNSOUND)? += 1;
         let (state, ..) = slots.edit(index);
         state.attach(lease, &key)?;
     }

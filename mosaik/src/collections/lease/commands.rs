@@ -43,7 +43,6 @@ pub(crate) fn begin(slots: &mut Slots) -> usize {
         keys += end(slots, id, Ending::Expired);
         ended += 1;
     }
-    pass_locks(slots);
     ended
 }
 
@@ -67,25 +66,24 @@ pub(crate) fn write(slots: &mut Slots, write: LeaseWrite) -> Vec<Standing> {
 }
 
 /// Prepares an insert under a lease. Returns `None` if the lease is not open.
-pub(crate) fn insertion(slots: &Slots, terms: Terms) -> Option<Insertion> {
-    if slots.leases.standing(terms.lease) == Standing::Ended {
-        return None;
+pub(crate) fn insertion(slots: &mut Slots, terms: Terms) -> Option<Insertion> {
+    let mut keys = *slots.leases.most_keys(terms.lease)?;
+    // Counting visits each key, so it waits until the lease may be full.
+    if keys >= MAX_KEYS {
+        keys = (0..slots.count())
+            .map(|index| slots.state(index).leased_count(terms.lease))
+            .sum();
     }
-    let counts = (0..slots.count()).map(|index| slots.state(index).leased_count(terms.lease));
+    *slots.leases.most_keys(terms.lease)? = keys + 1;
     Some(Insertion {
         lease: terms.lease,
         claims: terms.mode == Mode::Claim,
-        has_room: counts.sum::<usize>() < MAX_KEYS,
+        has_room: keys < MAX_KEYS,
     })
 }
 
 pub(crate) fn acquire(slots: &mut Slots, acquisition: Acquisition) -> Leased {
-    let Acquisition {
-        lock,
-        peer,
-        millis,
-        terms,
-    } = acquisition;
+    let Acquisition { lock, terms, .. } = acquisition;
     if lock_at(slots, lock).is_none() {
         return Leased::Unfit;
     }
@@ -95,10 +93,9 @@ pub(crate) fn acquire(slots: &mut Slots, acquisition: Acquisition) -> Leased {
         return Leased::Taken(holder.peer, holder.token);
     }
     let now = slots.stamps.now();
-    if !slots
-        .leases
-        .grant(terms.lease, millis, Some((lock, peer)), now)
-    {
+    let wanted = Some((lock, acquisition.peer));
+    let millis = acquisition.millis;
+    if !slots.leases.grant(terms.lease, millis, wanted, now) {
         return Leased::Full;
     }
     slots.is_dirty = true;
@@ -111,7 +108,7 @@ pub(crate) fn acquire(slots: &mut Slots, acquisition: Acquisition) -> Leased {
 
 /// Ends the lease of each holder that has lost its lock, and gives each free lock to its first waiter.
 pub(crate) fn pass_locks(slots: &mut Slots) {
-    if slots.leases.is_empty() {
+    if !slots.leases.has_queues() {
         return;
     }
     for lock in 0..slots.count() {

@@ -66,6 +66,9 @@ pub(super) struct Record {
     /// The milliseconds that the lease has gained since its last renewal.
     grace: u64,
     pub(super) queued: Option<Queued>,
+    /// An upper bound of the number of its keys. It may differ between replicas, and only saves counting them.
+    #[serde(skip)]
+    most_keys: usize,
 }
 
 /// The place of a lease in the queue of a lock.
@@ -101,6 +104,10 @@ impl Leases {
         self.records.is_empty()
     }
 
+    pub(super) fn has_queues(&self) -> bool {
+        !self.queues.is_empty()
+    }
+
     pub(super) fn standing(&self, id: LeaseId) -> Standing {
         self.records
             .get(&id)
@@ -132,15 +139,16 @@ impl Leases {
                 token: None,
             }
         });
-        let record = Record {
+        let mut record = Record {
             millis,
             end: 0,
             grace: 0,
             queued,
+            most_keys: 0,
         };
+        record.end = self.clock.now.saturating_add(record.term());
         self.clock.last = Some((now.clock, now.uptime));
         self.put(id, record);
-        self.renew(id);
         true
     }
 
@@ -163,6 +171,11 @@ impl Leases {
             self.clock = Clock::default();
         }
         Some(record)
+    }
+
+    /// The upper bound of the number of keys that an open lease covers.
+    pub(super) fn most_keys(&mut self, id: LeaseId) -> Option<&mut usize> {
+        Some(&mut self.records.get_mut(&id)?.most_keys)
     }
 
     /// The lease that holds a lock, or else is the next to get it.

@@ -226,6 +226,13 @@ fn full_lease_takes_only_its_own_keys() {
         [store.put(A, 1, Mode::Insert), store.add(A, 0)],
         [Leased::Present; 2]
     );
+    store.restore();
+    assert_eq!(store.add(A, 1), Leased::Full);
+    store.apply::<SetWrote>(&command("set.write", &SetWrite::Remove(0_u32)));
+    assert_eq!(
+        [store.add(A, 1), store.add(A, 2)],
+        [Leased::Inserted, Leased::Full]
+    );
 }
 
 #[test]
