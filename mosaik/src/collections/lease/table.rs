@@ -21,10 +21,10 @@ use crate::collections::state::{
     ttl::recording_interval,
 };
 
-/// The most open leases of a store, including those that wait for a lock.
-const MAX_LEASES: usize = 1 << 20;
+/// The most open leases of a store, including those that wait for a lock. It is low in tests, so that they reach it.
+pub(super) const MAX_LEASES: usize = if cfg!(test) { 1 << 12 } else { 1 << 20 };
 /// The part of that room which only the holders and waiters of locks may use, so that leaked leases block no lock.
-const KEPT_FOR_LOCKS: usize = 1 << 16;
+pub(super) const KEPT_FOR_LOCKS: usize = MAX_LEASES / 16;
 /// The most keys that one lease covers. One command removes them all.
 pub(super) const MAX_KEYS: usize = 4096;
 /// The most grace that a lease gains between two renewals, in milliseconds. So elections cannot keep a dead lease open.

@@ -6,7 +6,7 @@ use mosaik_base::{id::PeerId, schema::Schema, wire};
 use mosaik_net::declare::SchemaSource;
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::table::{Leases, MAX_KEYS};
+use super::table::{KEPT_FOR_LOCKS, Leases, MAX_KEYS, MAX_LEASES};
 use crate::{
     collections::{
         lock::state::{LockState, LockWrite, LockWrote},
@@ -232,6 +232,31 @@ fn full_lease_takes_only_its_own_keys() {
     assert_eq!(
         [store.add(A, 1), store.add(A, 2)],
         [Leased::Inserted, Leased::Full]
+    );
+}
+
+#[test]
+fn table_full_of_plain_leases_has_room_for_locks() {
+    let mut store = Fixture::default();
+    let mut ids = (0..).map(LeaseId);
+    for id in ids.by_ref().take(MAX_LEASES - KEPT_FOR_LOCKS) {
+        assert_eq!(store.lease(LeaseWrite::Grant(id, 9)), [Standing::Open(9)]);
+    }
+    let late = LeaseId(u64::MAX);
+    assert_eq!(store.lease(LeaseWrite::Grant(late, 9)), [Standing::Ended]);
+
+    for id in ids.take(KEPT_FOR_LOCKS) {
+        let leased = store.acquire(id, Mode::Acquire);
+        assert!(matches!(leased, Leased::Granted(_)), "{id}: {leased:?}");
+    }
+    assert_eq!(store.acquire(late, Mode::Acquire), Leased::Full);
+
+    // A place that becomes free goes to a lock too.
+    store.lease(LeaseWrite::Revoke(A));
+    assert_eq!(store.lease(LeaseWrite::Grant(late, 9)), [Standing::Ended]);
+    assert_eq!(
+        store.acquire(late, Mode::Acquire),
+        Leased::Granted(Standing::Waiting)
     );
 }
 
