@@ -17,7 +17,10 @@ use super::{
 };
 use crate::{
     collections::outline::Outline,
-    groups::{Cursor, DynamicClient, GroupError, GroupSchema, Method, Options, layer::Principal},
+    groups::{
+        Cursor, DynamicClient, GroupError, GroupSchema, LEASE, LEASED, Method, Options,
+        TRANSACTION, layer::Principal,
+    },
     network::Network,
 };
 
@@ -319,7 +322,7 @@ impl Group {
 
     /// The schemas of a store's `transaction` and `leased` do not describe their bytes, and `lease` needs the ids that `leased` takes.
     fn offers(&self, method: &Method<'_>) -> bool {
-        !matches!(method.name, "transaction" | "lease" | "leased") || !self.schema.is_store()
+        !matches!(method.name, TRANSACTION | LEASE | LEASED) || !self.schema.is_store()
     }
 }
 
