@@ -72,20 +72,14 @@ pub trait AnyPart: Send {
 }
 
 impl Slots {
-    pub(super) fn holding(
-        Contents {
-            stamps,
-            leases,
-            states,
-        }: Contents,
-    ) -> Opaque<Self> {
-        let empty = states.iter().map(|state| state.empty()).collect();
+    pub(super) fn holding(contents: Contents) -> Opaque<Self> {
+        let empty = contents.states.iter().map(|state| state.empty()).collect();
         Opaque::new(Self {
-            slots: states.into_iter().map(Slot::new).collect(),
+            slots: contents.states.into_iter().map(Slot::new).collect(),
             saturates: false,
             version: 0,
-            stamps,
-            leases,
+            stamps: contents.stamps,
+            leases: contents.leases,
             has_lease_news: true,
             published: Arc::new(Published::new(empty)),
             is_dirty: true,

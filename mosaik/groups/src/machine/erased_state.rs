@@ -335,9 +335,7 @@ impl ErasedState {
             return Ok(None);
         };
         let image = guarded(|| decode_image(self.of, &mut Window::of(bytes), Level::CURRENT));
-        let mut image = image.map_err(|message| RestoreError::Panicked {
-            message: message.into(),
-        })??;
+        let mut image = image.map_err(restore_panicked)??;
         rebase(&mut *image, now);
         Ok(Some(self.captured(Ok(image))))
     }
@@ -389,9 +387,7 @@ impl ErasedState {
     /// Decodes a state and its leases only to check them.
     pub(super) fn check_state(&self, bytes: &[u8], leases: &[u8]) -> Result<(), RestoreError> {
         let state = state_in(self.of, &mut Window::of(bytes), Level::CURRENT, leases)?;
-        guarded(|| drop(state)).map_err(|message| RestoreError::Panicked {
-            message: message.into(),
-        })
+        guarded(|| drop(state)).map_err(restore_panicked)
     }
 
     pub(super) fn imported(&self, charter_id: [u8; 16], index: u64) {
@@ -433,9 +429,7 @@ impl ErasedState {
     }
 
     fn default_state(&self) -> Result<Box<dyn DynState>, RestoreError> {
-        guarded(self.of.default).map_err(|message| RestoreError::Panicked {
-            message: message.into(),
-        })
+        guarded(self.of.default).map_err(restore_panicked)
     }
 
     pub(super) fn hide(&self) {
@@ -502,9 +496,12 @@ fn state_in(
         }
         Ok(state)
     });
-    restored.map_err(|message| RestoreError::Panicked {
-        message: message.into(),
-    })?
+    restored.map_err(restore_panicked)?
+}
+
+fn restore_panicked(message: ErrorText) -> RestoreError {
+    let message = message.into();
+    RestoreError::Panicked { message }
 }
 
 /// Runs a command or a timer between the hooks of the state's layer.

@@ -23,8 +23,8 @@ use crate::{
 pub(crate) struct LockRequest {
     /// The number of the lock's write command.
     pub(crate) number: u64,
-    /// Whether the lease joins the queue if the lock is held.
-    pub(crate) waits: bool,
+    /// `Acquire` or `TryAcquire`.
+    pub(crate) mode: Mode,
 }
 
 /// The peer and the token of the holder that has kept a request from its lock.
@@ -43,14 +43,11 @@ pub(crate) async fn grant(caller: &Caller, duration: Duration) -> Result<LeaseId
 
 /// Renews a lease from [`grant`], and returns its duration. Returns `None` if it has ended.
 pub(crate) async fn renew(caller: &Caller, id: LeaseId) -> Result<Option<Duration>, GroupError> {
-    send(
-        caller,
-        &LeaseWrite::Renew(vec![id]),
-        |standing| match standing {
-            Standing::Open(millis) => Ok(Some(Duration::from_millis(millis))),
-            _ => Ok(None),
-        },
-    )
+    let renewal = LeaseWrite::Renew(vec![id]);
+    send(caller, &renewal, |standing| match standing {
+        Standing::Open(millis) => Ok(Some(Duration::from_millis(millis))),
+        _ => Ok(None),
+    })
     .await
 }
 
@@ -90,7 +87,7 @@ pub(super) async fn open(
     duration: Duration,
     request: Option<LockRequest>,
 ) -> Result<Result<(LeaseId, Standing), Taken>, GroupError> {
-    let Some(request) = request else {
+    let Some(LockRequest { number, mode }) = request else {
         let id = await_outcome(grant(caller, duration).await).await?;
         return Ok(Ok((id, Standing::Open(millis(duration)))));
     };
@@ -99,17 +96,12 @@ pub(super) async fn open(
         lease: millis(duration),
     };
     let lease = LeaseId::random();
-    let mode = if request.waits {
-        Mode::Acquire
-    } else {
-        Mode::TryAcquire
-    };
-    let command = caller.encode_call(request.number, &write)?;
+    let command = caller.encode_call(number, &write)?;
     let command = leased(caller, &command, Terms { lease, mode })?;
     let sent = caller.clone().run(1, command, decode_all::<Leased>).await;
     match await_outcome(sent).await? {
         Leased::Granted(standing) => Ok(Ok((lease, standing))),
-        Leased::Taken(peer, token) if !request.waits => Ok(Err((peer, token))),
+        Leased::Taken(peer, token) if mode == Mode::TryAcquire => Ok(Err((peer, token))),
         Leased::Full => Err(GroupError::Busy),
         _ => Err(unfit()),
     }

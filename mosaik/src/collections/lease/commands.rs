@@ -108,7 +108,7 @@ pub(crate) fn acquire(slots: &mut Slots, acquisition: Acquisition) -> Leased {
 
 /// Ends the lease of each holder that has lost its lock, and gives each free lock to its first waiter.
 pub(crate) fn pass_locks(slots: &mut Slots) {
-    if !slots.leases.has_queues() {
+    if slots.leases.is_empty() {
         return;
     }
     for lock in 0..slots.count() {

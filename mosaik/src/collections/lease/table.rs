@@ -104,10 +104,6 @@ impl Leases {
         self.records.is_empty()
     }
 
-    pub(super) fn has_queues(&self) -> bool {
-        !self.queues.is_empty()
-    }
-
     pub(super) fn standing(&self, id: LeaseId) -> Standing {
         self.records
             .get(&id)

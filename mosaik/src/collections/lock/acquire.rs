@@ -6,7 +6,10 @@ use std::time::Duration;
 
 use super::{LockHolder, guard::LockGuard};
 use crate::{
-    collections::lease::{Leasing, calls::LockRequest},
+    collections::{
+        lease::{Leasing, calls::LockRequest},
+        state::leased::Mode,
+    },
     groups::GroupError,
 };
 
@@ -16,11 +19,8 @@ pub(crate) async fn acquire(
     number: u64,
     lease: Duration,
 ) -> Result<LockGuard, GroupError> {
-    let request = LockRequest {
-        number,
-        waits: true,
-    };
-    let acquired = obtain(&leasing, request, lease).await?;
+    let acquired = obtain(&leasing, number, Mode::Acquire, lease).await?;
+    // `calls::open` turns any other response into an error.
     Ok(acquired.expect("the store queues a request that waits"))
 }
 
@@ -30,18 +30,16 @@ pub(crate) async fn try_acquire(
     number: u64,
     lease: Duration,
 ) -> Result<Result<LockGuard, LockHolder>, GroupError> {
-    let request = LockRequest {
-        number,
-        waits: false,
-    };
-    obtain(&leasing, request, lease).await
+    obtain(&leasing, number, Mode::TryAcquire, lease).await
 }
 
 async fn obtain(
     leasing: &Leasing,
-    request: LockRequest,
+    number: u64,
+    mode: Mode,
     duration: Duration,
 ) -> Result<Result<LockGuard, LockHolder>, GroupError> {
+    let request = LockRequest { number, mode };
     loop {
         let lease = match leasing.obtain(duration, Some(request)).await? {
             Ok(lease) => lease,
