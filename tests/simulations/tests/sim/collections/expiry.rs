@@ -144,7 +144,8 @@ fn cut_off_reader_hides_key_at_its_deadline() {
                     async move { (Vec::from_iter(reader.keys()), reader.len(), reader.get(&2)) };
                 hosts[1].run(read).await.unwrap()
             };
-            world.sleep(SHORT / 4).await;
+            // A reader must learn the group's time within a second of coming online.
+            world.sleep(Duration::from_secs(1)).await;
             world.cut(&hosts[0], &hosts[1]);
 
             let margin = Duration::from_millis(100);

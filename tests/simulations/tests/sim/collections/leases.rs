@@ -274,7 +274,7 @@ fn log_grows_by_the_same_for_each_of_many_waiters() {
     Simulation::DEFAULT.run(async |world| {
         let site = Site::start(world, 3).await;
         let log = async || {
-            world.sleep(SECOND).await;
+            within(site.stores[0].refresh()).await.unwrap();
             site.nodes[0]
                 .status()
                 .groups
