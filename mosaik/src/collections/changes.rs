@@ -70,8 +70,6 @@ struct Consumer {
     index: usize,
     /// The place after `pending`, or `None` if a reset follows.
     position: Option<Position>,
-    /// The feed's count of gaps at the start or at the last reset.
-    gaps: u64,
     /// The rest of the last batch.
     pending: VecDeque<(Cursor, Next)>,
 }
@@ -84,7 +82,6 @@ impl Consumer {
             store: store.clone(),
             index,
             position: Position::resuming(from),
-            gaps: feed.gaps(),
             pending: VecDeque::new(),
         }
     }
@@ -105,15 +102,13 @@ impl Consumer {
                 None => None,
             };
 
-            let gaps = feed.gaps();
             match batch {
-                Some(batch) if gaps == self.gaps => {
+                Some(batch) => {
                     self.position = Some(batch.next);
                     self.pending = steps_of(batch);
                 }
-                _ => {
+                None => {
                     let (state, cursor) = feed.latest();
-                    self.gaps = gaps;
                     self.position = Some(Position::after(cursor));
                     self.pending.push_back((cursor, Next::Reset(state)));
                 }

@@ -45,8 +45,6 @@ struct Ring {
     bytes: usize,
     /// This number of changes is kept whatever their size is.
     least: usize,
-    /// The number of times that changes were not recorded.
-    gaps: u64,
     /// The ring holds every change after this version.
     since: u64,
 }
@@ -58,7 +56,6 @@ impl Ring {
             tags: VecDeque::new(),
             bytes: 0,
             least: 0,
-            gaps: 0,
             since: 0,
         }
     }
@@ -75,7 +72,6 @@ impl Ring {
                 self.held.append(changes);
             }
             None => {
-                self.gaps += 1;
                 self.tags.clear();
                 self.bytes = 0;
                 self.held.restart(0);
@@ -217,11 +213,6 @@ impl Feed {
     /// Makes the ring keep its last [`MAX_HELD`] changes whatever their size, as `changes_from` promises.
     pub(super) fn note_streamed(&self) {
         lock(&self.last).ring.least = MAX_HELD;
-    }
-
-    /// Counts the gaps in the ring. Each replacement of the state is one, also a repair that keeps the version.
-    pub(super) fn gaps(&self) -> u64 {
-        lock(&self.last).ring.gaps
     }
 
     /// Stores `state` at the cursor, along with the changes that produced it if they were recorded.

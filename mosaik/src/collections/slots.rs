@@ -161,6 +161,13 @@ impl Slots {
 
     /// Applies the writes of a transaction if its reads are still valid.
     pub(super) fn transact(&mut self, Transaction { origin, parts }: Transaction) -> bool {
+        if origin == Origin::REPAIRED {
+            // A publication without recorded changes resets all watchers, who may have read the wrong replica.
+            for index in 0..self.slots.len() {
+                let (_, changes, _) = self.edit(index);
+                changes.restart(0);
+            }
+        }
         for (index, part) in parts.iter().filter(|(_, part)| part.has_reads()) {
             let state = self.slots[*index].state.get();
             if origin != self.stamps.origin() || !part.reads_still_valid(state) {

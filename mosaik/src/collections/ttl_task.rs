@@ -12,7 +12,9 @@ use std::{pin::pin, time::Duration};
 use mosaik_base::rt::{self, Instant};
 use tracing::debug;
 
-use super::{published::NextExpiry, state::ttl::MIN_INTERVAL, store::Store};
+use super::{
+    published::NextExpiry, state::ttl::MIN_INTERVAL, store::Store, watch::repairs::announce_repairs,
+};
 
 /// The first interval of a new leader, and the pause after a command that has removed nothing.
 const SHORT: Duration = Duration::from_millis(MIN_INTERVAL);
@@ -20,7 +22,7 @@ const SHORT: Duration = Duration::from_millis(MIN_INTERVAL);
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Spawns the task, which runs while this node takes part in the store.
-/// Does nothing if the task was spawned before.
+/// The task also announces repairs. Does nothing if the task was spawned before.
 pub(super) fn start(store: &Store) {
     if store.published().keep() {
         let store = store.clone();
@@ -30,6 +32,7 @@ pub(super) fn start(store: &Store) {
                 biased;
                 _ = pin!(closed) => {}
                 () = run(&store) => {}
+                () = announce_repairs(&store) => {}
             }
         });
     }

@@ -13,6 +13,7 @@
 mod handles;
 mod kinds;
 pub(crate) mod message;
+pub(super) mod repairs;
 pub(super) mod serve;
 pub(super) mod stream;
 pub(super) mod waiters;

@@ -128,6 +128,26 @@ fn filtered_watch_resumes_on_any_replica() {
 }
 
 #[test]
+fn repair_resets_earlier_cursors_on_every_member() {
+    Simulation::DEFAULT.run(async |world| {
+        let site = Site::start(world).await;
+        site.put(1, "a", 1).await;
+        within(site.maps[1].refresh()).await.unwrap();
+        let mut idle = site.maps[1].watch(.., Cursor::START);
+        let (cursor, reset) = within(idle.recv()).await.unwrap();
+
+        let repair = site.nodes[0]
+            .groups()
+            .repair("flags", site.hosts[0].peer(), None);
+        within(repair).await.unwrap();
+        assert_eq!(within(idle.recv()).await.unwrap().1, reset);
+        // The first member has kept its state, so only the log can tell it about the repair.
+        let mut moved = site.maps[0].watch(.., cursor);
+        assert_eq!(within(moved.recv()).await.unwrap().1, reset);
+    });
+}
+
+#[test]
 fn reset_and_entry_of_several_pages_are_one_step_each() {
     Simulation::DEFAULT.run(async |world| {
         let network = node(world, &[]).await;

@@ -1,0 +1,51 @@
+//! Resets all watches and change feeds of a store after one of its replicas was repaired.
+//!
+//! A replica that has diverged may have given its watchers wrong items. Their cursors look like any other, and the watchers may
+//! have moved to other members since. So the repaired member announces its repair in the log, where each replica sees it. That
+//! entry leaves a gap in each feed, and no earlier cursor continues past a gap.
+//!
+//! The announcement is an empty transaction with a reserved origin, so it changes no state, and older releases can apply it.
+
+use std::time::Duration;
+
+use tracing::debug;
+
+use super::stream::encode;
+use crate::{
+    collections::{state::stamp::Origin, store::Store},
+    groups::{GroupError, TRANSACTION, number},
+};
+
+/// The delay before a failed announcement is repeated.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// Announces each repair of this node's replica.
+pub(in crate::collections) async fn announce_repairs(store: &Store) {
+    let caller = store.group().caller();
+    let mut statuses = caller.shared.status().subscribe();
+    let mut announced = 0;
+    loop {
+        let due =
+            statuses.wait_for(|status| status.online && status.incidents.repairs != announced);
+        let Ok(repairs) = due.await.map(|status| status.incidents.repairs) else {
+            return;
+        };
+        // Repairs are rare, so the idle task should not carry this future.
+        match Box::pin(announce(store)).await {
+            Ok(_) => announced = repairs,
+            Err(error) => {
+                debug!(store = store.name(), %error, "cannot announce the repair yet");
+                caller.back_off(RETRY).await;
+            }
+        }
+    }
+}
+
+async fn announce(store: &Store) -> Result<bool, GroupError> {
+    let part_count = 0_u32;
+    let arguments = encode(&(Origin::REPAIRED, part_count), store.rules())?;
+    store
+        .group()
+        .call_encoded(number(TRANSACTION), &arguments)
+        .await
+}
