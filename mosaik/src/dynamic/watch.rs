@@ -40,7 +40,7 @@ pub struct WatchOptions {
     pub from: Option<Input>,
     /// The key of a `SortedMap` before which the watched keys end.
     pub to: Option<Input>,
-    /// A [cursor](Watched::cursor) of an earlier watch of the same keys. The default is `start`, which begins with a reset.
+    /// A [cursor](Watched::cursor) of an earlier watch of the same keys. Any other cursor gives a reset, as the default `start` does.
     pub after: Option<String>,
 }
 

@@ -192,6 +192,10 @@ fn watch_of_a_key_resumes_at_another_gateway() {
     assert_eq!(again.clone().send().data(), seen.data);
     let mut resumed = again.header("Last-Event-ID", &seen.id).send();
     assert_eq!(resumed.data()["value"], "4");
+
+    // The id covers only the figs, so a watch of other keys must list them.
+    let all = second.request("GET stores/shop/stock/events");
+    all.header("Last-Event-ID", &seen.id).send().expect("reset");
 }
 
 #[test]

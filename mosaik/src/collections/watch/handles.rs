@@ -143,6 +143,7 @@ impl Source for Local {
             let server = Server {
                 member: &member,
                 feed: &store.published().feeds[self.index],
+                index: self.index,
                 readings: &store.published().readings,
                 rules: store.rules(),
                 has_client: false,

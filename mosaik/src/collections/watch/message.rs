@@ -1,5 +1,7 @@
 //! The request of a watcher, and the page that answers it.
 
+use std::array;
+
 use mosaik_base::wire;
 use serde::{Deserialize, Serialize};
 
@@ -55,6 +57,39 @@ pub(crate) enum Place {
         cursor: Cursor,
     },
     After(Position),
+}
+
+impl Place {
+    /// Applies [`Scope::toggle`] to the cursor.
+    pub(super) fn toggled(mut self, scope: Scope) -> Self {
+        if let Self::Listing { cursor, .. } | Self::After(Position { cursor, .. }) = &mut self {
+            *cursor = scope.toggle(*cursor);
+        }
+        self
+    }
+}
+
+/// A digest of the collection and the keys that a watcher follows.
+///
+/// Users store cursors, so a cursor cannot gain a field. Instead, the digest is mixed into the import tag of each cursor that
+/// a watcher gets. With other keys, that cursor seems to be of another history, which gives a reset.
+#[derive(Clone, Copy)]
+pub(crate) struct Scope(u64);
+
+impl Scope {
+    pub(crate) fn new(index: usize, selection: &Selection) -> Self {
+        let encoded = wire::encode(&(index, selection)).expect("numbers and bytes can be encoded");
+        let digest = blake3::hash(&encoded);
+        Self(u64::from_le_bytes(array::from_fn(|at| {
+            digest.as_bytes()[at]
+        })))
+    }
+
+    /// Turns a feed's cursor into a watcher's, or back.
+    pub(crate) fn toggle(self, cursor: Cursor) -> Cursor {
+        let import = cursor.import.map(|tag| tag ^ self.0);
+        Cursor { import, ..cursor }
+    }
 }
 
 /// A place between two changes, which means the same on every member.

@@ -13,7 +13,7 @@ use mosaik_base::{
 };
 
 use super::{
-    message::{Page, Place, Position, Request, Response, WATCH},
+    message::{Page, Place, Position, Request, Response, Scope, WATCH},
     waiters::Filter,
 };
 use crate::{
@@ -100,6 +100,7 @@ impl Clients {
         let server = Server {
             member,
             feed,
+            index: request.index,
             readings: &published.readings,
             rules: &types.rules,
             has_client: true,
@@ -113,6 +114,8 @@ impl Clients {
 pub(super) struct Server<'a> {
     pub(super) member: &'a Arc<LocalGroup>,
     pub(super) feed: &'a Feed,
+    /// The position of the collection in its store.
+    pub(super) index: usize,
     pub(super) readings: &'a Readings,
     pub(super) rules: &'a Arc<Rules>,
     /// Whether the watcher is a client, whose resets are linearizable like its reads. A local watcher gets
@@ -127,6 +130,14 @@ impl Server<'_> {
         selection: &Selection,
         place: Place,
     ) -> Result<Page, PageError> {
+        let scope = Scope::new(self.index, selection);
+        let mut page = self.find_page(selection, place.toggled(scope)).await?;
+        page.next = page.next.toggled(scope);
+        Ok(page)
+    }
+
+    /// Like [`page`](Self::page), with the feed's own cursors.
+    async fn find_page(&self, selection: &Selection, place: Place) -> Result<Page, PageError> {
         let deadline = rt::now() + MAX_WAIT;
         let filter = Filter::new(&*self.feed.state(), selection)?;
         self.feed.note_watched();

@@ -39,8 +39,8 @@ use crate::{
 ///
 /// Each step holds the matching changes of one log entry, so you see a transaction or an `extend` as a whole. The
 /// step comes with a cursor. Pass that cursor to a new watch of the same keys, on any node, and the watch continues
-/// with exactly the later changes. With [`Cursor::START`], the first step is a [reset](Change::Reset) that holds the
-/// matching items.
+/// with exactly the later changes. With [`Cursor::START`], or with a cursor of other keys or of another collection, the
+/// first step is a [reset](Change::Reset) that holds the matching items.
 ///
 /// Expect a reset at any time, because a replica keeps only its latest changes: 65,536 of each collection that has
 /// been watched there, and 4,096 of the others, up to 16 MiB of keys and values. A replica that restarts or copies a

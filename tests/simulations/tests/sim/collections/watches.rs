@@ -2,10 +2,10 @@
 
 use std::{assert_matches, time::Duration};
 
-use futures::{StreamExt as _, stream::select_all};
+use futures::{StreamExt as _, future::try_join_all, stream::select_all};
 use mosaik::{
     Cursor, GroupError, Network,
-    collections::{Cell, Change, Counter, SortedMap, SortedMapWriter, prefix},
+    collections::{Cell, Change, Counter, CounterChange, SortedMap, SortedMapWriter, prefix},
     dynamic::{self, ErrorKind, WatchOptions},
     sim::{Conditions, Host, World},
 };
@@ -111,19 +111,54 @@ fn filtered_watch_resumes_on_any_replica() {
             (cursor, changes) = within(resumed.recv()).await.unwrap();
             assert_eq!(changes, *step);
         }
-        let mut one = site.maps[1].watch_key(&"us/b".into(), start);
-        assert_eq!(within(one.recv()).await.unwrap().1, [set("us/b", 5)]);
 
-        // A cursor without a history resets.
-        let mut unknown = map.watch(.., Cursor::from_version(start.version()));
-        assert_eq!(
-            within(unknown.recv()).await.unwrap().1,
-            [Change::Reset(vec![])]
-        );
+        // A cursor of other keys resets, and so does one without a history.
+        for cursor in [start, Cursor::from_version(start.version())] {
+            let (_, step) = within(map.watch(prefix("us/"), cursor).recv())
+                .await
+                .unwrap();
+            assert_eq!(step, [Change::Reset(vec![])]);
+        }
 
         within(map.leave()).await;
         assert_matches!(within(europe.recv()).await, Err(GroupError::Closed { .. }));
         assert!(europe.next().await.is_none());
+    });
+}
+
+#[mosaik::replicated(name = "tallies")]
+struct Tallies {
+    hits: Counter,
+    misses: Counter,
+}
+
+#[test]
+fn cursor_of_another_collection_resets() {
+    Simulation::DEFAULT.run(async |world| {
+        let network = node(world, &[]).await;
+        let store = Tallies::writer(&network);
+        within(store.misses.add(1)).await.unwrap();
+        let (cursor, _) = within(store.hits.changes_from(Cursor::START).next())
+            .await
+            .unwrap();
+        within(store.misses.add(1)).await.unwrap();
+
+        let (_, step) = within(store.misses.watch(cursor).recv()).await.unwrap();
+        assert_eq!(step, [Change::Reset(vec![((), 2)])]);
+        let (_, change) = within(store.misses.changes_from(cursor).next())
+            .await
+            .unwrap();
+        assert_matches!(change, CounterChange::Reset(2));
+
+        // The cursors of older releases name no collection, and hold the bare import tag.
+        let stored = Cursor {
+            import: Some(0),
+            ..cursor
+        };
+        let (_, change) = within(store.misses.changes_from(stored).next())
+            .await
+            .unwrap();
+        assert!(!matches!(change, CounterChange::Reset(_)), "{change:?}");
     });
 }
 
@@ -267,10 +302,13 @@ fn surplus_watches_of_a_client_delay_no_write() {
     Simulation::DEFAULT.run(async |world| {
         let site = Site::start(world).await;
         let client = SortedMap::<String, u64>::connect(&site.nodes[3], "flags");
-        let mut first = client.watch(.., Cursor::START);
-        let (cursor, _) = within(first.recv()).await.unwrap();
-        let keys = (0..10_000).map(|key| key.to_string());
-        let mut watches = select_all(keys.map(|key| client.watch_key(&key, cursor)));
+        let mut watches = Vec::new();
+        for key in 0..10_000 {
+            watches.push(client.watch_key(&key.to_string(), Cursor::START));
+        }
+        let resets = watches.iter_mut().map(|watch| watch.recv());
+        within(try_join_all(resets)).await.unwrap();
+        let mut watches = select_all(watches);
         let write = async {
             world.sleep(Duration::from_millis(200)).await;
             let began = world.elapsed();
