@@ -105,7 +105,7 @@ pub struct Incidents {
     /// The number of times that a damaged snapshot has kept the replica from starting.
     pub damaged_snapshots: u32,
     /// The number of times that the state was replaced with the snapshot of a peer.
-    pub(crate) repairs: u32,
+    pub repairs: u32,
     /// The number of times that the replica was rebuilt.
     pub(crate) rebuilds: u32,
     /// The number of detected disk rollbacks, and a description of the latest.
