@@ -11,6 +11,7 @@ use futures::future::BoxFuture;
 use mosaik_base::rt;
 
 use super::{
+    client::skipped::{self, Skipped},
     contention::Attempts,
     lease::{Lease, calls},
     state::{
@@ -187,6 +188,8 @@ pub(super) struct Writes<S> {
     caller: Caller,
     /// The number of the collection's write command.
     pub(super) number: u64,
+    /// Only a client can have older types than its store.
+    pub(super) skipped: Option<Arc<Skipped>>,
     state: PhantomData<fn() -> S>,
 }
 
@@ -195,8 +198,15 @@ impl<S: State> Writes<S> {
         Self {
             caller,
             number,
+            skipped: None,
             state: PhantomData,
         }
+    }
+
+    fn erases_fields(&self, write: &S::Write) -> bool {
+        let concerns =
+            |skipped: &Skipped| skipped.concerns(&S::replaced_keys(write), self.caller.rules());
+        self.skipped.as_deref().is_some_and(concerns)
     }
 
     /// Submits a write. The write is encoded before this function returns.
@@ -205,7 +215,11 @@ impl<S: State> Writes<S> {
         write: &S::Write,
         answer: fn(S::Answer) -> Option<T>,
     ) -> impl Future<Output = Result<T, GroupError>> + Send + use<S, T> {
-        let may = |len| check_item_size::<S>(write, len);
+        let erases_fields = self.erases_fields(write);
+        let may = |len| match erases_fields {
+            true => Err(skipped::refusal()),
+            false => check_item_size::<S>(write, len),
+        };
         let finish = move |bytes: &[u8]| answer(decode_all(bytes)?).ok_or_else(mismatched_result);
         self.caller.run_if(self.number, write, &may, finish)
     }
@@ -221,6 +235,9 @@ impl<S: State> Writes<S> {
         let command = self.caller.encode_call(self.number, write);
         let command = command.and_then(|command| {
             check_item_size::<S>(write, command.len() - size_of::<u64>())?;
+            if !claims && self.erases_fields(write) {
+                return Err(skipped::refusal());
+            }
             Ok(command)
         });
         calls::insert(self.caller, command, lease.id(), claims)

@@ -1,6 +1,6 @@
 //! The state machine of a cell.
 
-use mosaik_base::wire::Rules;
+use mosaik_base::wire::{Encodable, Rules};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::collections::state::{
@@ -143,6 +143,13 @@ impl<T: Value> State for CellState<T> {
 
     fn is_filled(&self) -> bool {
         self.value.is_some()
+    }
+
+    fn replaced_keys(write: &Self::Write) -> Vec<&dyn Encodable> {
+        match write {
+            CellWrite::Set(_) | CellWrite::Swap(_) => vec![&()],
+            CellWrite::CompareExchange { .. } | CellWrite::Clear => Vec::new(),
+        }
     }
 
     fn rows<'a>(&'a self, rules: &'a Rules) -> Rows<'a> {

@@ -54,7 +54,7 @@ use crate::{
 ///
 /// `update` and `compare_exchange` would erase such a skipped field when they write the value back. So unless that field has
 /// its default, they fail with [`GroupError::ArgumentEncoding`], and write nothing. A plain `insert` or `set` replaces the
-/// whole value.
+/// whole value. It fails in the same way if this client's last read of the key has skipped such a field.
 ///
 /// # Examples
 ///
@@ -111,7 +111,9 @@ type Decode<T> = fn(Row) -> Result<T, GroupError>;
 
 impl<C: Stored> CollectionClient<C> {
     pub(in crate::collections) fn writes(&self) -> Writes<C::State> {
-        Writes::new(self.remote.caller().clone(), self.remote.number())
+        let mut writes = Writes::new(self.remote.caller().clone(), self.remote.number());
+        writes.skipped = Some(self.remote.skipped().clone());
+        writes
     }
 
     pub(in crate::collections) fn leasing(&self) -> Leasing {

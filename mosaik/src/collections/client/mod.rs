@@ -10,6 +10,7 @@ pub(super) mod collection;
 mod connect;
 mod conversion;
 pub(super) mod remote;
+pub(super) mod skipped;
 pub(super) mod store;
 
 pub use collection::{CollectionClient, Items, collection_client};

@@ -18,14 +18,17 @@ use mosaik_base::{
     wire::{self, Encodable, Rules},
 };
 
-use super::{conversion::Conversion, store::StoreClient};
+use super::{conversion::Conversion, skipped::Skipped, store::StoreClient};
 use crate::{
     collections::{
         contention::Contention,
         lease::Leasing,
         paging::{self, Mark, PAGE, Range, Response, Wanted},
         reading::{self, READ, RowTypes, Selection},
-        state::{rows::Row, table::Span},
+        state::{
+            rows::{Row, Verb},
+            table::Span,
+        },
         watch::{
             message::{self, Page, Place},
             stream::{Source, encode},
@@ -74,6 +77,10 @@ impl Remote {
         &self.store.shared().contention
     }
 
+    pub(super) fn skipped(&self) -> &Arc<Skipped> {
+        &self.store.shared().skipped[self.index]
+    }
+
     /// The number of the collection's write command.
     pub(in crate::collections) fn number(&self) -> u64 {
         number(self.command())
@@ -90,12 +97,23 @@ impl Remote {
     /// Looks up the item with a key or an index.
     pub(in crate::collections) fn row(&self, key: &dyn Encodable) -> Asked<'_, Option<Row>> {
         let key = encode(key, self.rules());
-        async move { Ok(self.rows(Wanted::Row(key?)).await?.0.pop()) }.boxed()
+        Box::pin(async move {
+            let key = key?;
+            self.one(Wanted::Row(key.clone()), &key).await
+        })
     }
 
     /// Reads the first item, or the only value.
     pub(in crate::collections) fn first(&self) -> Asked<'_, Option<Row>> {
-        async move { Ok(self.rows(Wanted::First).await?.0.pop()) }.boxed()
+        async move { self.one(Wanted::First, &Bytes::new()).await }.boxed()
+    }
+
+    async fn one(&self, wanted: Wanted, key: &Bytes) -> Result<Option<Row>, GroupError> {
+        let row = self.rows(wanted).await?.0.pop();
+        if row.is_none() {
+            self.skipped().note(key, false);
+        }
+        Ok(row)
     }
 
     pub(in crate::collections) fn count(&self) -> Asked<'_, usize> {
@@ -116,10 +134,7 @@ impl Remote {
             let Some((mut row, mark)) = item else {
                 return Ok(None);
             };
-            let loss = conversion.apply(&mut row, Dropped::MustBeDefault).err();
-            if loss.is_some() {
-                self.convert(&conversion, std::slice::from_mut(&mut row))?;
-            }
+            let loss = self.convert(&conversion, &mut row)?;
             Ok(Some(Versioned { row, mark, loss }))
         })
     }
@@ -167,7 +182,9 @@ impl Remote {
         let (Response::Page(mut rows, next), conversion) = self.fetch(wanted).await? else {
             return Err(self.unreadable("the member has sent no page"));
         };
-        self.convert(&conversion, &mut rows)?;
+        for row in &mut rows {
+            self.convert(&conversion, row)?;
+        }
         Ok((rows, next))
     }
 
@@ -220,13 +237,22 @@ impl Remote {
         RowTypes::of(self.caller().shared.program())
     }
 
-    /// Converts rows for a reader, who doesn't miss the fields that this program lacks.
-    fn convert(&self, conversion: &Conversion, rows: &mut [Row]) -> Result<(), GroupError> {
-        for row in rows {
+    /// Converts a row, and skips the fields that this program lacks. Says what is lost, unless those fields had their defaults.
+    fn convert(
+        &self,
+        conversion: &Conversion,
+        row: &mut Row,
+    ) -> Result<Option<ErrorText>, GroupError> {
+        let loss = conversion.apply(row, Dropped::MustBeDefault).err();
+        if loss.is_some() {
             let converted = conversion.apply(row, Dropped::Ignored);
             converted.map_err(|why| self.unreadable(&why))?;
         }
-        Ok(())
+        // The end of a reset has an empty key, like a cell's value, but says nothing about that value.
+        if row.verb != Verb::Listed {
+            self.skipped().note(&row.key, loss.is_some());
+        }
+        Ok(loss)
     }
 
     fn unreadable(&self, why: &str) -> GroupError {
@@ -251,7 +277,9 @@ impl Source for Remote {
                     message::Response::OtherTypes => self.learn_types().await?,
                     message::Response::Error(error) => return Err(error.into_group_error()),
                     message::Response::Page(mut page) => {
-                        self.convert(&conversion, &mut page.rows)?;
+                        for row in &mut page.rows {
+                            self.convert(&conversion, row)?;
+                        }
                         return Ok(page);
                     }
                 }

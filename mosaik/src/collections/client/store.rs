@@ -10,7 +10,7 @@ use std::{
 use futures::future::BoxFuture;
 use mosaik_base::compact::{Opaque, VecMap};
 
-use super::conversion::Conversion;
+use super::{conversion::Conversion, skipped::Skipped};
 use crate::{
     collections::{
         contention::Contention,
@@ -34,6 +34,8 @@ pub(super) struct Shared {
     pub(super) writes: &'static [&'static str],
     /// The conversion for each collection that has been read, by the collection's index.
     pub(super) conversions: Mutex<VecMap<usize, Arc<Conversion>>>,
+    /// By the index of the collection.
+    pub(super) skipped: Box<[Arc<Skipped>]>,
     pub(super) contention: Contention,
 }
 
@@ -58,6 +60,7 @@ impl StoreClient {
             node: groups.node(),
             writes,
             conversions: Mutex::default(),
+            skipped: writes.iter().map(|_| Arc::default()).collect(),
             contention: Contention::default(),
         })))
     }

@@ -4,7 +4,7 @@ use std::{hash::Hasher, marker::PhantomData};
 
 use mosaik_base::{
     error_text::ErrorText,
-    wire::{self, Rules, Window},
+    wire::{self, Encodable, Rules, Window},
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
@@ -400,6 +400,17 @@ impl<K: Key, V: Value, B: Table<K, Stamped<V>>> State for MapState<K, V, B> {
         Expiry {
             clock: self.deadlines.next(),
             uptime: None,
+        }
+    }
+
+    fn replaced_keys(write: &Self::Write) -> Vec<&dyn Encodable> {
+        match write {
+            MapWrite::Insert(key, _) | MapWrite::InsertFor(key, ..) => vec![key],
+            MapWrite::Extend(entries) => entries
+                .iter()
+                .map(|(key, _)| key as &dyn Encodable)
+                .collect(),
+            _ => Vec::new(),
         }
     }
 

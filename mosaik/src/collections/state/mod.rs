@@ -17,7 +17,7 @@ use std::ops::Bound;
 
 use mosaik_base::{
     error_text::ErrorText,
-    wire::{Rules, Window},
+    wire::{Encodable, Rules, Window},
 };
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -82,6 +82,11 @@ pub trait State: Clone + Default + Send + Sync + Serialize + DeserializeOwned + 
     /// Returns the size in bytes of the largest item in a bulk write, or `None` for other writes.
     fn largest(_write: &Self::Write) -> Option<usize> {
         None
+    }
+
+    /// Returns the keys whose values a client's write replaces without comparing them.
+    fn replaced_keys(_write: &Self::Write) -> Vec<&dyn Encodable> {
+        Vec::new()
     }
 
     /// Passes each key of a write to [`probe_key`], on the leader and before the write enters the log.

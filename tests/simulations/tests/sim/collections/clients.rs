@@ -323,10 +323,27 @@ fn older_client_skips_new_fields_and_never_erases_them() -> anyhow::Result<()> {
             .primary
             .compare_exchange(Some(server(1)), Some(server(2)));
         assert_matches!(exchanged.await, Err(GroupError::ArgumentEncoding(_)));
+        // The client has read both values, so a plain write might be based on what it saw of them.
+        for refused in [
+            client.all.insert(text("a"), server(2)).await.err(),
+            client
+                .all
+                .insert_with(&lease, text("a"), server(2))
+                .await
+                .err(),
+            client.all.extend([(text("a"), server(2))]).await.err(),
+            client.primary.set(server(2)).await.err(),
+        ] {
+            assert_matches!(refused, Some(GroupError::ArgumentEncoding(_)));
+        }
         store.refresh().await?;
         assert_eq!(store.all.get(&text("a")), Some(zoned("eu", 1)));
         assert_eq!(store.all.get(&text("b")), Some(zoned("", 12)));
         assert_eq!(store.primary.get(), Some(zoned("eu", 1)));
+
+        client.all.remove(text("a")).await?;
+        assert_eq!(client.all.get(&text("a")).await?, None);
+        client.all.insert(text("a"), server(3)).await?;
         Ok(())
     })
 }
