@@ -4,21 +4,29 @@
 //! linearizable query of its own, so any member can serve the next page, at any later time.
 
 use bytes::Bytes;
-use mosaik_base::wire::Rules;
+use mosaik_base::wire::{self, Rules};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use super::state::{
-    pager::{PageError, Range},
+    pager::{PageError, Range, try_map_bound},
     stamp::Mark,
 };
 use super::{
     any_state::AnyState,
     state::{pager::Pager, rows::Row, stamp::Origin},
 };
-use crate::groups::number;
+use crate::groups::{GroupError, number};
 
 /// The number of the query. No method can have this name.
 pub(crate) const PAGE: u64 = number("mosaik::page");
+
+/// Encodes a query with one of the library's reserved numbers.
+pub(super) fn query(number: u64, request: &impl Serialize) -> Result<Bytes, GroupError> {
+    match wire::encode(&(number.to_le_bytes(), request)) {
+        Ok(query) => Ok(query.into()),
+        Err(error) => Err(GroupError::ArgumentEncoding(error.to_string())),
+    }
+}
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Request {

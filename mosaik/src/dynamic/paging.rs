@@ -2,6 +2,7 @@
 
 use std::{ops::Bound, sync::Arc};
 
+use bytes::Bytes;
 use data_encoding::BASE64URL_NOPAD;
 use mosaik_base::{schema::JsonText, wire};
 
@@ -136,12 +137,7 @@ impl Store {
             let response = Box::pin(asked).await.map_err(Error::of_group)?;
             match wire::decode(&response).map_err(Error::unreadable)? {
                 Response::OtherTypes => self.forget_shapes(),
-                Response::Error(PageError::Invalid(why)) => {
-                    return Err(ErrorKind::Invalid.because(why));
-                }
-                Response::Error(PageError::Failed(why)) => {
-                    return Err(ErrorKind::Failed.because(why).context("the member reports"));
-                }
+                Response::Error(error) => return Err(page_error(error)),
                 response => return Ok((shape, response)),
             }
         }
@@ -154,18 +150,34 @@ impl PageOptions {
         if self.limit == 0 {
             return Err(ErrorKind::Invalid.because("the limit of a page must be at least 1"));
         }
-        let bound = |key: &Option<Input>| key.as_ref().map(|key| shape.key(key, false)).transpose();
         let place = |cursor: &String| match BASE64URL_NOPAD.decode(cursor.as_bytes()) {
             Ok(place) if is_place(shape, &place) => Ok(place.into()),
             _ => Err(ErrorKind::Invalid.because("the cursor is not the `next` of a page")),
         };
-        let start = bound(&self.from)?.map_or(Bound::Unbounded, Bound::Included);
-        let end = bound(&self.to)?.map_or(Bound::Unbounded, Bound::Excluded);
         Ok(Range {
-            span: (start, end),
+            span: span(self.from.as_ref(), self.to.as_ref(), shape)?,
             after: self.after.as_ref().map(place).transpose()?,
             limit: self.limit,
         })
+    }
+}
+
+/// Encodes the range that includes `from`, and ends before `to`.
+pub(super) fn span(
+    from: Option<&Input>,
+    to: Option<&Input>,
+    shape: &Shape,
+) -> Result<(Bound<Bytes>, Bound<Bytes>), Error> {
+    let bound = |key: Option<&Input>| key.map(|key| shape.key(key, false)).transpose();
+    let start = bound(from)?.map_or(Bound::Unbounded, Bound::Included);
+    let end = bound(to)?.map_or(Bound::Unbounded, Bound::Excluded);
+    Ok((start, end))
+}
+
+pub(super) fn page_error(error: PageError) -> Error {
+    match error {
+        PageError::Invalid(why) => ErrorKind::Invalid.because(why),
+        PageError::Failed(why) => ErrorKind::Failed.because(why).context("the member reports"),
     }
 }
 

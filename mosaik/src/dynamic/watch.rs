@@ -1,6 +1,6 @@
 //! Watches a key, a range or a whole collection, and resumes from a cursor.
 
-use std::{ops::Bound, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use data_encoding::BASE64URL_NOPAD;
@@ -8,6 +8,7 @@ use mosaik_base::{rt, schema::JsonText, wire};
 
 use super::{
     error::{Error, ErrorKind},
+    paging::{page_error, span},
     shape::Shape,
     store::Store,
     value::Input,
@@ -15,7 +16,7 @@ use super::{
 use crate::collections::{
     Verb,
     outline::Kind,
-    paging::PageError,
+    paging::try_map_bound,
     prefix,
     reading::Selection,
     watch::message::{Page, Place, Position, Request, Response, ask},
@@ -144,10 +145,7 @@ impl Watch {
                 self.store.forget_shapes();
                 Ok(Vec::new())
             }
-            Response::Error(PageError::Invalid(why)) => Err(ErrorKind::Invalid.because(why)),
-            Response::Error(PageError::Failed(why)) => {
-                Err(ErrorKind::Failed.because(why).context("the member reports"))
-            }
+            Response::Error(error) => Err(page_error(error)),
         }
     }
 
@@ -204,31 +202,25 @@ impl WatchOptions {
             }
             (None, Some(text), false) => {
                 let (start, end) = prefix(text);
-                let span = (string_bound(start, shape)?, string_bound(end, shape)?);
-                Ok(Selection::Range(span))
+                let key = |text: &String| string_key(text, shape);
+                Ok(Selection::Range((
+                    try_map_bound(&start, key)?,
+                    try_map_bound(&end, key)?,
+                )))
             }
             (None, None, true) => {
-                let key =
-                    |key: &Option<Input>| key.as_ref().map(|key| shape.key(key, true)).transpose();
-                let start = key(&self.from)?.map_or(Bound::Unbounded, Bound::Included);
-                let end = key(&self.to)?.map_or(Bound::Unbounded, Bound::Excluded);
-                Ok(Selection::Range((start, end)))
+                span(self.from.as_ref(), self.to.as_ref(), shape).map(Selection::Range)
             }
         }
     }
 }
 
 /// Encodes one end of a prefix. Fails unless the keys are strings, because `1` is no prefix of the number 10.
-fn string_bound(bound: Bound<String>, shape: &Shape) -> Result<Bound<Bytes>, Error> {
-    let key = |text: String| match (wire::encode(&text), shape.key(&Input::text(&text), true)) {
+fn string_key(text: &str, shape: &Shape) -> Result<Bytes, Error> {
+    match (wire::encode(text), shape.key(&Input::text(text), true)) {
         (Ok(string), Ok(key)) if key == string => Ok(key),
         _ => Err(ErrorKind::Invalid
             .because("only keys that are strings have a prefix; use `from` and `to`")),
-    };
-    match bound {
-        Bound::Included(text) => key(text).map(Bound::Included),
-        Bound::Excluded(text) => key(text).map(Bound::Excluded),
-        Bound::Unbounded => Ok(Bound::Unbounded),
     }
 }
 

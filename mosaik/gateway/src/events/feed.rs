@@ -206,26 +206,24 @@ impl Feed {
     }
 
     pub(super) fn push(&self, frame: Bytes, id: Option<&str>) {
-        self.change(|ring| self.push_onto(ring, frame, id));
-    }
-
-    fn push_onto(&self, ring: &mut Ring, frame: Bytes, id: Option<&str>) {
         // Old frames must not crowd out the calls. A source that waits has fewer unread bytes than the lower limit.
         let most = match memory::used() < MAX_BUFFERS / 2 {
             true => MAX_LAG,
             false => READ_AHEAD,
         };
-        while ring.bytes > most {
-            ring.drop_oldest();
-        }
-        ring.bytes += frame.len();
-        self.unread.fetch_add(frame.len(), Relaxed);
-        let id = id.map(Arc::<str>::from);
-        ring.frames.push_back((frame, id.clone()));
-        if let Some(id) = id {
-            let next = ring.end_number();
-            ring.following.insert(id, next);
-        }
+        self.change(|ring| {
+            while ring.bytes > most {
+                ring.drop_oldest();
+            }
+            ring.bytes += frame.len();
+            self.unread.fetch_add(frame.len(), Relaxed);
+            let id = id.map(Arc::<str>::from);
+            ring.frames.push_back((frame, id.clone()));
+            if let Some(id) = id {
+                let next = ring.end_number();
+                ring.following.insert(id, next);
+            }
+        });
     }
 
     /// Changes the ring, and wakes the clients.

@@ -15,7 +15,7 @@ use mosaik_base::{
     error_text::ErrorText,
     rt::lock,
     schema::Dropped,
-    wire::{self, Encodable, Rules},
+    wire::{Encodable, Rules},
 };
 
 use super::{conversion::Conversion, skipped::Skipped, store::StoreClient};
@@ -23,7 +23,7 @@ use crate::{
     collections::{
         contention::Contention,
         lease::Leasing,
-        paging::{self, Mark, PAGE, Range, Response, Wanted},
+        paging::{self, Mark, PAGE, Range, Response, Wanted, query},
         reading::{self, READ, RowTypes, Selection},
         state::{
             rows::{Row, Verb},
@@ -290,13 +290,6 @@ impl Source for Remote {
 
     fn rules(&self) -> &Rules {
         self.caller().rules()
-    }
-}
-
-fn query(number: u64, request: &impl serde::Serialize) -> Result<Bytes, GroupError> {
-    match wire::encode(&(number.to_le_bytes(), request)) {
-        Ok(query) => Ok(query.into()),
-        Err(error) => Err(GroupError::ArgumentEncoding(error.to_string())),
     }
 }
 

@@ -88,8 +88,8 @@ impl<'a> Pager<'a> {
         &self,
     ) -> Result<(Bound<K>, Bound<K>), PageError> {
         let (start, end) = &self.range.span;
-        let start = decode_bound(start, "the start of the range")?;
-        let end = decode_bound(end, "the end of the range")?;
+        let start = try_map_bound(start, |key| decode(key, "the start of the range"))?;
+        let end = try_map_bound(end, |key| decode(key, "the end of the range"))?;
         let Some(last) = self.after::<K>()? else {
             return Ok((start, end));
         };
@@ -139,13 +139,14 @@ impl<'a> Pager<'a> {
     }
 }
 
-fn decode_bound<K: DeserializeOwned>(
-    bound: &Bound<Bytes>,
-    name: &str,
-) -> Result<Bound<K>, PageError> {
+/// Like [`Bound::map`], for a conversion that can fail.
+pub(crate) fn try_map_bound<K, T, E>(
+    bound: &Bound<K>,
+    convert: impl FnOnce(&K) -> Result<T, E>,
+) -> Result<Bound<T>, E> {
     Ok(match bound {
-        Bound::Included(key) => Bound::Included(decode(key, name)?),
-        Bound::Excluded(key) => Bound::Excluded(decode(key, name)?),
+        Bound::Included(key) => Bound::Included(convert(key)?),
+        Bound::Excluded(key) => Bound::Excluded(convert(key)?),
         Bound::Unbounded => Bound::Unbounded,
     })
 }

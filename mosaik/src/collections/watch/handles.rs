@@ -113,20 +113,16 @@ impl LockReader {
 
 fn local<C: Stored>(reader: &C::Reader) -> Box<dyn Source> {
     let handle = C::handle(reader);
-    Local::boxed(handle.store(), handle.index())
+    Box::new(Local {
+        store: handle.store().clone(),
+        index: handle.index(),
+    })
 }
 
 /// A collection in this node's replica.
 struct Local {
     store: Store,
     index: usize,
-}
-
-impl Local {
-    fn boxed(store: &Store, index: usize) -> Box<dyn Source> {
-        let store = store.clone();
-        Box::new(Self { store, index })
-    }
 }
 
 impl Source for Local {

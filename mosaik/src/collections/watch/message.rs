@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     collections::{
+        paging::query,
         reading::Selection,
         state::{
             pager::PageError,
@@ -21,11 +22,10 @@ pub(crate) const WATCH: u64 = number("mosaik::watch");
 
 /// Asks a member for the next page. The member holds the request for up to two seconds.
 pub(crate) async fn ask(caller: &Caller, request: &Request) -> Result<Response, GroupError> {
-    let query = wire::encode(&(WATCH.to_le_bytes(), request));
-    let query = query.map_err(|error| GroupError::ArgumentEncoding(error.to_string()))?;
+    let query = query(WATCH, request)?;
     // The semaphore is never closed.
     let _turn = caller.shared.watch_turns.acquire().await;
-    decode_all(&caller.held_query(query.into()).await?)
+    decode_all(&caller.held_query(query).await?)
 }
 
 #[derive(Debug, Serialize, Deserialize)]

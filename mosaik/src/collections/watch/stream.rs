@@ -5,7 +5,7 @@ use std::{
     fmt,
     marker::PhantomData,
     mem,
-    ops::{Bound, RangeBounds},
+    ops::RangeBounds,
     pin::Pin,
     task::{Context, Poll, ready},
 };
@@ -27,6 +27,7 @@ use crate::{
     collections::{
         reading::Selection,
         state::{
+            pager::try_map_bound,
             rows::{Row, Verb},
             table::Span,
         },
@@ -237,21 +238,10 @@ pub(in crate::collections) fn encode_span<K: Serialize>(
     range: &impl RangeBounds<K>,
     rules: &Rules,
 ) -> Result<Span<Bytes>, GroupError> {
-    let start = range.start_bound().map(|key| key as &dyn Encodable);
-    let end = range.end_bound().map(|key| key as &dyn Encodable);
-    encode_bounds((start, end), rules)
-}
-
-fn encode_bounds(
-    (start, end): Span<&dyn Encodable>,
-    rules: &Rules,
-) -> Result<Span<Bytes>, GroupError> {
-    let bound = |bound: Bound<&dyn Encodable>| match bound {
-        Bound::Included(key) => encode(key, rules).map(Bound::Included),
-        Bound::Excluded(key) => encode(key, rules).map(Bound::Excluded),
-        Bound::Unbounded => Ok(Bound::Unbounded),
-    };
-    Ok((bound(start)?, bound(end)?))
+    let key = |key: &&K| encode(*key, rules);
+    let start = try_map_bound(&range.start_bound(), key)?;
+    let end = try_map_bound(&range.end_bound(), key)?;
+    Ok((start, end))
 }
 
 /// The rows of a reset or of one entry, with the cursor after them. A step without rows only moves the cursor.

@@ -9,7 +9,11 @@ use crate::{
     collections::{
         any_state::AnyState,
         reading::Selection,
-        state::{changes::AnyKey, pager::PageError, table::Span},
+        state::{
+            changes::AnyKey,
+            pager::{PageError, try_map_bound},
+            table::Span,
+        },
     },
     groups::Cursor,
 };
@@ -29,15 +33,12 @@ impl Filter {
     pub(crate) fn new(state: &dyn AnyState, selection: &Selection) -> Result<Self, PageError> {
         let changes = state.new_changes();
         let key = |key: &Bytes| changes.decode_key(key).map(SharedKey::from);
-        let bound = |bound: &Bound<Bytes>| match bound {
-            Bound::Included(bytes) => key(bytes).map(Bound::Included),
-            Bound::Excluded(bytes) => key(bytes).map(Bound::Excluded),
-            Bound::Unbounded => Ok(Bound::Unbounded),
-        };
         Ok(match selection {
             Selection::All => Self::All,
             Selection::Key(bytes) => Self::Key(key(bytes)?),
-            Selection::Range((start, end)) => Self::Range((bound(start)?, bound(end)?)),
+            Selection::Range((start, end)) => {
+                Self::Range((try_map_bound(start, key)?, try_map_bound(end, key)?))
+            }
         })
     }
 
