@@ -78,7 +78,6 @@ impl Ring {
                 self.since = version;
             }
         }
-        // A large entry must not leave a large buffer behind.
         changes.restart(0);
         while self.exceeds(capacity)
             && let Some((oldest, size)) = self.tags.pop_front()
@@ -103,6 +102,8 @@ impl Ring {
 /// The source of a collection's change feeds and watches.
 pub(super) struct Feed {
     last: Mutex<FeedState>,
+    /// Decodes keys and encodes changes, without the lock and without keeping data alive.
+    pub(super) empty: SharedState,
     /// Whether the collection has ever been watched on this node. A watcher may return, so this is never cleared.
     is_watched: AtomicBool,
 }
@@ -186,13 +187,14 @@ impl Feed {
     pub(super) fn new(empty: SharedState) -> Self {
         let last = FeedState {
             ring: Ring::new(empty.new_changes()),
-            state: empty,
+            state: empty.clone(),
             at: Cursor::START,
             terms: TermStarts::default(),
             waiters: Waiters::default(),
         };
         Self {
             last: Mutex::new(last),
+            empty,
             is_watched: AtomicBool::new(false),
         }
     }

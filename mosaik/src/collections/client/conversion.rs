@@ -6,6 +6,7 @@
 //! A schema has no entry for the values alone, but the result of a collection's write can hold one value, as
 //! `MapWrote::Old(Some(value))` does. So a value is *framed* as such a result, and converted as one.
 
+use bytes::Bytes;
 use mosaik_base::{
     error_text::{ErrorText, error_text},
     schema::{Dropped, Transcoder},
@@ -83,8 +84,11 @@ impl Conversion {
             && row.verb == Verb::Set
         {
             let framed = [&frame[..], &row.value[..]].concat();
-            let mut converted = results.convert(&framed, dropped)?;
-            row.value = converted.split_off(frame.len()).into();
+            let converted = Bytes::from(results.convert(&framed, dropped)?);
+            let Some(value) = converted.strip_prefix(&frame[..]) else {
+                return Err("the member's writes have other results".into());
+            };
+            row.value = converted.slice_ref(value);
         }
         Ok(())
     }

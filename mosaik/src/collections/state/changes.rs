@@ -4,6 +4,9 @@ use std::{any::Any, cmp::Ordering, collections::VecDeque};
 
 use super::{pager::PageError, stamp::Stamps};
 
+/// An emptied queue keeps room for this many changes. So a small write allocates nothing, and a large one leaves no large buffer.
+const KEPT_CAPACITY: usize = 16;
+
 /// The parts of a store that a write uses besides its own state.
 #[derive(Debug)]
 pub struct Edit<'a, C> {
@@ -137,7 +140,7 @@ impl Eq for dyn AnyKey {}
 pub trait AnyChanges: Any + Send + Sync {
     /// The number of changes, or `None` if recording is off.
     fn recorded(&self) -> Option<usize>;
-    /// Empties the queue, frees its memory, and records up to `limit` changes from now on.
+    /// Empties the queue, and records up to `limit` changes from now on.
     fn restart(&mut self, limit: usize);
     /// Sets the log index of the changes that follow.
     fn set_version(&mut self, version: u64);
@@ -162,7 +165,8 @@ impl<C: Recorded> AnyChanges for Changes<C> {
 
     fn restart(&mut self, limit: usize) {
         self.limit = limit;
-        self.queue = VecDeque::new();
+        self.queue.clear();
+        self.queue.shrink_to(KEPT_CAPACITY);
     }
 
     fn set_version(&mut self, version: u64) {
@@ -191,9 +195,6 @@ impl<C: Recorded> AnyChanges for Changes<C> {
     }
 
     fn append(&mut self, later: &mut dyn Any) {
-        let later = Self::of(later);
-        while let Some(change) = later.queue.pop_front() {
-            self.queue.push_back(change);
-        }
+        self.queue.append(&mut Self::of(later).queue);
     }
 }

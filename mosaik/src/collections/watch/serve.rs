@@ -139,7 +139,7 @@ impl Server<'_> {
     /// Like [`page`](Self::page), with the feed's own cursors.
     async fn find_page(&self, selection: &Selection, place: Place) -> Result<Page, PageError> {
         let deadline = rt::now() + MAX_WAIT;
-        let filter = Filter::new(&*self.feed.state(), selection)?;
+        let filter = Filter::new(&*self.feed.empty, selection)?;
         self.feed.note_watched();
         match place {
             Place::Start => {}
@@ -184,11 +184,9 @@ impl Server<'_> {
     }
 
     fn encode(&self, batch: Batch) -> Result<Page, PageError> {
-        // An empty state can encode changes, and keeps no data alive.
-        let encoder = self.feed.state().empty();
         let mut page = Page::empty(Place::After(batch.next));
         for (mark, change) in batch.changes {
-            if let Some(row) = encoder.change_row(&*change, self.rules) {
+            if let Some(row) = self.feed.empty.change_row(&*change, self.rules) {
                 page.rows.push(row.map_err(PageError::Failed)?);
                 page.marks.push(mark);
             }
