@@ -266,6 +266,8 @@ fn watch_of_some_keys_resumes_after_a_printed_cursor() {
         let cursor = start[2]["cursor"].as_str().unwrap();
         let again = format!("get flags --watch --from eu/ --to eu0 --after {cursor}");
         assert_eq!(next(&mut shell.start(&again)).await["key"], "eu/b");
+        let other = format!("get flags --watch --prefix us/ --after {cursor}");
+        assert_eq!(next(&mut shell.start(&other)).await["change"], "reset");
         shell
             .check(&[("get flags --watch --after 12", 1, "neither `start` nor")])
             .await;
