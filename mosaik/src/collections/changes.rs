@@ -12,14 +12,10 @@ use mosaik_base::rt::{self, wrapped_stream};
 use super::{
     any_state::{SharedState, typed, typed_arc},
     feed::{Batch, Feed},
-    reading::Selection,
     state::State,
     store::Store,
     store_layout::{HandleOf, Stored},
-    watch::{
-        message::{Position, Scope},
-        waiters::Filter,
-    },
+    watch::{message::Position, waiters::Filter},
 };
 use crate::groups::Cursor;
 
@@ -55,7 +51,7 @@ pub(super) fn feed<C: Stored>(handle: &HandleOf<C>, from: Cursor) -> Changes<C::
             Next::Change(made) => C::change(typed::<<C::State as State>::Change>(&*made).clone()),
             Next::Reset(state) => C::reset(C::view(typed_arc(state))),
         };
-        Some(((consumer.scope.toggle(cursor), change), consumer))
+        Some(((cursor, change), consumer))
     });
     Changes {
         inner: changes.boxed().fuse(),
@@ -72,7 +68,6 @@ struct Consumer {
     store: Store,
     /// The index of the collection in the store's layout.
     index: usize,
-    scope: Scope,
     /// The place after `pending`, or `None` if a reset follows.
     position: Option<Position>,
     /// The rest of the last batch.
@@ -86,7 +81,6 @@ impl Consumer {
         Self {
             store: store.clone(),
             index,
-            scope: Scope::new(index, &Selection::All),
             position: Position::resuming(from),
             pending: VecDeque::new(),
         }
@@ -99,12 +93,6 @@ impl Consumer {
             // Waits until the store is loaded. The reason for closing is not a change, so the stream just ends.
             store.until(|| Some(())).await.ok()?;
             let feed = &store.published().feeds[self.index];
-            // Only the user's first cursor has a scope. One that an older release has made lacks it, and is valid as it is.
-            if let Some(from) = &mut self.position
-                && from.cursor.import != feed.latest().1.import
-            {
-                from.cursor = self.scope.toggle(from.cursor);
-            }
             let batch = match self.position {
                 Some(from) => tokio::select! {
                     biased;

@@ -71,13 +71,13 @@ impl Place {
 
 /// A digest of the collection and the keys that a watcher follows.
 ///
-/// Users store cursors, so a cursor cannot gain a field. Instead, the digest is mixed into the import tag of each cursor that
-/// a watcher gets. With other keys, that cursor seems to be of another history, which gives a reset.
+/// A watcher sees only the history of its keys, so the tag that names the history in its cursors includes this digest. With other
+/// keys, such a cursor is of another history, which gives a reset. The cursors of change feeds cover the whole store.
 #[derive(Clone, Copy)]
-pub(crate) struct Scope(u64);
+pub(super) struct Scope(u64);
 
 impl Scope {
-    pub(crate) fn new(index: usize, selection: &Selection) -> Self {
+    pub(super) fn new(index: usize, selection: &Selection) -> Self {
         let encoded = wire::encode(&(index, selection)).expect("numbers and bytes can be encoded");
         let digest = blake3::hash(&encoded);
         Self(u64::from_le_bytes(array::from_fn(|at| {
@@ -86,7 +86,7 @@ impl Scope {
     }
 
     /// Turns a feed's cursor into a watcher's, or back.
-    pub(crate) fn toggle(self, cursor: Cursor) -> Cursor {
+    fn toggle(self, cursor: Cursor) -> Cursor {
         let import = cursor.import.map(|tag| tag ^ self.0);
         Cursor { import, ..cursor }
     }

@@ -5,7 +5,7 @@ use std::{assert_matches, time::Duration};
 use futures::{StreamExt as _, future::try_join_all, stream::select_all};
 use mosaik::{
     Cursor, GroupError, Network,
-    collections::{Cell, Change, Counter, CounterChange, SortedMap, SortedMapWriter, prefix},
+    collections::{Cell, Change, Counter, SortedMap, SortedMapWriter, prefix},
     dynamic::{self, ErrorKind, WatchOptions},
     sim::{Conditions, Host, World},
 };
@@ -138,27 +138,12 @@ fn cursor_of_another_collection_resets() {
         let network = node(world, &[]).await;
         let store = Tallies::writer(&network);
         within(store.misses.add(1)).await.unwrap();
-        let (cursor, _) = within(store.hits.changes_from(Cursor::START).next())
-            .await
-            .unwrap();
+        let mut hits = store.hits.watch(Cursor::START);
+        let (cursor, _) = within(hits.recv()).await.unwrap();
         within(store.misses.add(1)).await.unwrap();
 
         let (_, step) = within(store.misses.watch(cursor).recv()).await.unwrap();
         assert_eq!(step, [Change::Reset(vec![((), 2)])]);
-        let (_, change) = within(store.misses.changes_from(cursor).next())
-            .await
-            .unwrap();
-        assert_matches!(change, CounterChange::Reset(2));
-
-        // The cursors of older releases name no collection, and hold the bare import tag.
-        let stored = Cursor {
-            import: Some(0),
-            ..cursor
-        };
-        let (_, change) = within(store.misses.changes_from(stored).next())
-            .await
-            .unwrap();
-        assert!(!matches!(change, CounterChange::Reset(_)), "{change:?}");
     });
 }
 
