@@ -159,15 +159,16 @@ impl Slots {
         (slot.state.write(), &mut *slot.changes, &mut self.stamps)
     }
 
+    /// Leaves a gap in each feed, which resets all watchers. A publication without recorded changes is such a gap.
+    pub(super) fn reset_feeds(&mut self) {
+        for index in 0..self.slots.len() {
+            let (_, changes, _) = self.edit(index);
+            changes.restart(0);
+        }
+    }
+
     /// Applies the writes of a transaction if its reads are still valid.
     pub(super) fn transact(&mut self, Transaction { origin, parts }: Transaction) -> bool {
-        if origin == Origin::REPAIRED {
-            // A publication without recorded changes resets all watchers, who may have read the wrong replica.
-            for index in 0..self.slots.len() {
-                let (_, changes, _) = self.edit(index);
-                changes.restart(0);
-            }
-        }
         for (index, part) in parts.iter().filter(|(_, part)| part.has_reads()) {
             let state = self.slots[*index].state.get();
             if origin != self.stamps.origin() || !part.reads_still_valid(state) {

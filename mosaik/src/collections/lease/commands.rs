@@ -62,6 +62,10 @@ pub(crate) fn write(slots: &mut Slots, write: LeaseWrite) -> Vec<Standing> {
             end(slots, id, Ending::Revoked);
             vec![before]
         }
+        LeaseWrite::Repaired => {
+            slots.reset_feeds();
+            Vec::new()
+        }
     }
 }
 

@@ -38,6 +38,8 @@ pub(crate) enum LeaseWrite {
     Renew(Vec<LeaseId>),
     /// Ends a lease. The result is its standing before.
     Revoke(LeaseId),
+    /// Names no lease, and resets all watches after a repair. It is part of this command, which a store gains without a switch.
+    Repaired,
 }
 
 /// The arguments that follow the write in a `leased` command.

@@ -37,8 +37,6 @@ pub struct Origin {
 impl Origin {
     /// Marks an exported state whose leases count from uptime 0. An import replaces the origin.
     pub(crate) const EXPORTED: Self = Self::imported([0; 16], u64::MAX);
-    /// Marks the empty transaction that announces the repair of a replica. No state has this origin.
-    pub(crate) const REPAIRED: Self = Self::imported([0; 16], u64::MAX - 1);
 
     /// The origin of a state that was built under this charter id.
     pub(crate) const fn of(epoch: [u8; 16]) -> Self {

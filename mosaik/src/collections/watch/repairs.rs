@@ -3,8 +3,6 @@
 //! A replica that has diverged may have given its watchers wrong items. Their cursors look like any other, and the watchers may
 //! have moved to other members since. So the repaired member announces its repair in the log, where each replica sees it. That
 //! entry leaves a gap in each feed, and no earlier cursor continues past a gap.
-//!
-//! The announcement is an empty transaction with a reserved origin, so it changes no state, and older releases can apply it.
 
 use std::time::Duration;
 
@@ -12,8 +10,11 @@ use tracing::debug;
 
 use super::stream::encode;
 use crate::{
-    collections::{state::stamp::Origin, store::Store},
-    groups::{GroupError, TRANSACTION, number},
+    collections::{
+        state::leased::{LeaseWrite, Standing},
+        store::Store,
+    },
+    groups::{GroupError, LEASE, number},
 };
 
 /// The delay before a failed announcement is repeated.
@@ -41,11 +42,7 @@ pub(in crate::collections) async fn announce_repairs(store: &Store) {
     }
 }
 
-async fn announce(store: &Store) -> Result<bool, GroupError> {
-    let part_count = 0_u32;
-    let arguments = encode(&(Origin::REPAIRED, part_count), store.rules())?;
-    store
-        .group()
-        .call_encoded(number(TRANSACTION), &arguments)
-        .await
+async fn announce(store: &Store) -> Result<Vec<Standing>, GroupError> {
+    let arguments = encode(&LeaseWrite::Repaired, store.rules())?;
+    store.group().call_encoded(number(LEASE), &arguments).await
 }
