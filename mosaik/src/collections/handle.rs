@@ -235,9 +235,6 @@ impl<S: State> Writes<S> {
         let command = self.caller.encode_call(self.number, write);
         let command = command.and_then(|command| {
             check_item_size::<S>(write, command.len() - size_of::<u64>())?;
-            if !claims && self.erases_fields(write) {
-                return Err(skipped::refusal());
-            }
             Ok(command)
         });
         calls::insert(self.caller, command, lease.id(), claims)

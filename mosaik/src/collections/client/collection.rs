@@ -54,7 +54,7 @@ use crate::{
 ///
 /// `update` and `compare_exchange` would erase such a skipped field when they write the value back. So unless that field has
 /// its default, they fail with [`GroupError::ArgumentEncoding`], and write nothing. A plain `insert` or `set` replaces the
-/// whole value. It fails in the same way if this client's last read of the key has skipped such a field.
+/// whole value. It fails in the same way if this client has skipped such a field in that key.
 ///
 /// # Examples
 ///

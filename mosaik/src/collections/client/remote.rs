@@ -25,10 +25,7 @@ use crate::{
         lease::Leasing,
         paging::{self, Mark, PAGE, Range, Response, Wanted, query},
         reading::{self, READ, RowTypes, Selection},
-        state::{
-            rows::{Row, Verb},
-            table::Span,
-        },
+        state::{rows::Row, table::Span},
         watch::{
             message::{self, Page, Place},
             stream::{Source, encode},
@@ -111,7 +108,7 @@ impl Remote {
     async fn one(&self, wanted: Wanted, key: &Bytes) -> Result<Option<Row>, GroupError> {
         let row = self.rows(wanted).await?.0.pop();
         if row.is_none() {
-            self.skipped().note(key, false);
+            self.skipped().forget(key);
         }
         Ok(row)
     }
@@ -183,7 +180,10 @@ impl Remote {
             return Err(self.unreadable("the member has sent no page"));
         };
         for row in &mut rows {
-            self.convert(&conversion, row)?;
+            // This read is linearizable. A watch may lag, so its rows never clear a key.
+            if self.convert(&conversion, row)?.is_none() {
+                self.skipped().forget(&row.key);
+            }
         }
         Ok((rows, next))
     }
@@ -247,10 +247,7 @@ impl Remote {
         if loss.is_some() {
             let converted = conversion.apply(row, Dropped::Ignored);
             converted.map_err(|why| self.unreadable(&why))?;
-        }
-        // The end of a reset has an empty key, like a cell's value, but says nothing about that value.
-        if row.verb != Verb::Listed {
-            self.skipped().note(&row.key, loss.is_some());
+            self.skipped().note(&row.key);
         }
         Ok(loss)
     }

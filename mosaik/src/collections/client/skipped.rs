@@ -18,16 +18,19 @@ const MAX_KEYS: usize = 65_536;
 pub(in crate::collections) struct Skipped(Mutex<BTreeSet<Bytes>>);
 
 impl Skipped {
-    pub(super) fn note(&self, key: &Bytes, has_skipped: bool) {
+    pub(super) fn note(&self, key: &Bytes) {
         let mut keys = lock(&self.0);
-        if keys.len() == MAX_KEYS {
-            // Further keys go unrecorded, so the set must stay full.
-            return;
+        if keys.len() < MAX_KEYS {
+            keys.insert(key.clone());
         }
-        match has_skipped {
-            true => keys.insert(key.clone()),
-            false => keys.remove(key),
-        };
+    }
+
+    pub(super) fn forget(&self, key: &Bytes) {
+        let mut keys = lock(&self.0);
+        // A full set has missed further keys, so it must stay full.
+        if keys.len() < MAX_KEYS {
+            keys.remove(key);
+        }
     }
 
     /// Whether replacing the values of these keys could erase a skipped field.

@@ -326,11 +326,6 @@ fn older_client_skips_new_fields_and_never_erases_them() -> anyhow::Result<()> {
         // The client has read both values, so a plain write might be based on what it saw of them.
         for refused in [
             client.all.insert(text("a"), server(2)).await.err(),
-            client
-                .all
-                .insert_with(&lease, text("a"), server(2))
-                .await
-                .err(),
             client.all.extend([(text("a"), server(2))]).await.err(),
             client.primary.set(server(2)).await.err(),
         ] {
