@@ -1,4 +1,7 @@
 //! The entries and the calls of a busy group move to TCP.
+//!
+//! A stream is busy from eight writes a second of real time. Beside other tests, an unoptimized group on two cores applies only
+//! about three commands a second, and rightly stays on QUIC. So `.ci/run` runs these tests alone.
 
 use std::{fs, net::TcpListener};
 
@@ -35,6 +38,7 @@ fn sockets_on(ports: &[u16]) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn group_on_tcp_loses_nothing_when_leader_stops() {
     // These ports are below the range from which the system gives ports to other tests.
     let ports = 10_000 + (std::process::id() % 9000) as u16..20_000;
@@ -51,8 +55,7 @@ async fn group_on_tcp_loses_nothing_when_leader_stops() {
     within(async {
         while sockets_on(&ports) < 4 {
             for _ in 0..BURST {
-                // A stream is busy from eight writes a second. On a starved machine, only a single caller reaches
-                // that rate, because each of its commands is a write on all four sockets.
+                // Each command of a caller in a follower is a write on all four sockets.
                 let follower = members.iter().find(|member| !member.is_leader());
                 follower.unwrap().execute(1).await.unwrap();
                 sum += 1;
@@ -75,6 +78,7 @@ async fn group_on_tcp_loses_nothing_when_leader_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn client_on_tcp_loses_nothing_when_leader_stops() {
     let name = unique("tcp-client");
     let nodes = three(&name).await;
