@@ -106,10 +106,9 @@ impl Remote {
     }
 
     async fn one(&self, wanted: Wanted, key: &Bytes) -> Result<Option<Row>, GroupError> {
+        let notes = self.skipped().notes();
         let row = self.rows(wanted).await?.0.pop();
-        if row.is_none() {
-            self.skipped().forget(key);
-        }
+        self.skipped().forget(key, notes);
         Ok(row)
     }
 
@@ -180,10 +179,7 @@ impl Remote {
             return Err(self.unreadable("the member has sent no page"));
         };
         for row in &mut rows {
-            // This read is linearizable. A watch may lag, so its rows never clear a key.
-            if self.convert(&conversion, row)?.is_none() {
-                self.skipped().forget(&row.key);
-            }
+            self.convert(&conversion, row)?;
         }
         Ok((rows, next))
     }
