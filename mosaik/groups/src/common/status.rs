@@ -97,7 +97,7 @@ pub struct Incidents {
     /// The voters that were neither reachable nor proven dead at the last recovery.
     pub unfenced: Vec<PeerId>,
     /// The number of differences between replicas, and a description of the latest.
-    pub(crate) differences: (u32, String),
+    pub differences: (u32, String),
     /// Like `differences`, for those within one build. A difference between two builds is part of a deployment.
     pub harmful_differences: (u32, String),
     /// If this member's state was wrong since its start, the note that says why.

@@ -14,21 +14,20 @@ use crate::{
         state::leased::{LeaseWrite, Standing},
         store::Store,
     },
-    groups::{GroupError, LEASE, number},
+    groups::{GroupError, LEASE, facts::GroupStatus, number},
 };
 
 /// The delay before a failed announcement is repeated.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Announces each repair of this node's replica.
+/// Announces each repair of this node's replica, and each difference. A replica that fails a seal heals by a copy, without a repair.
 pub(in crate::collections) async fn announce_repairs(store: &Store) {
     let caller = store.group().caller();
     let mut statuses = caller.shared.status().subscribe();
-    let mut announced = 0;
+    let mut announced = (0, 0);
     loop {
-        let due =
-            statuses.wait_for(|status| status.online && status.incidents.repairs != announced);
-        let Ok(repairs) = due.await.map(|status| status.incidents.repairs) else {
+        let due = statuses.wait_for(|status| status.online && counts(status) != announced);
+        let Ok(repairs) = due.await.map(|status| counts(&status)) else {
             return;
         };
         // Repairs are rare, so the idle task should not carry this future.
@@ -40,6 +39,10 @@ pub(in crate::collections) async fn announce_repairs(store: &Store) {
             }
         }
     }
+}
+
+fn counts(status: &GroupStatus) -> (u32, u32) {
+    (status.incidents.repairs, status.incidents.differences.0)
 }
 
 async fn announce(store: &Store) -> Result<Vec<Standing>, GroupError> {
