@@ -19,12 +19,14 @@ use mosaik_base::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::EncodeLeases;
 use crate::{
     common::{guard::guarded, principal::Principal},
     proto::level::Level,
     schema::{GroupSchema, Setting},
 };
+
+/// Owns a copy of a store's leases, and encodes it for the annex.
+pub type EncodeLeases = Box<dyn Fn() -> Result<Vec<u8>, ErrorText> + Send>;
 
 /// Random bytes that announce an annex.
 const MAGIC: [u8; 16] = *b"\xfe\xc1\x9d\x5a\xe7\x08\xb3\x6c\xf4\x92\x2e\xd1\x87\x4b\xa9\xf0";

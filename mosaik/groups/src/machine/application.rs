@@ -10,8 +10,8 @@ use mosaik_base::{
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
-    Ctx, Here, Interface, Previous, StateMachine, interface::write_checked, layer::Layer,
-    levels::Levels, lost_event,
+    Ctx, Here, Interface, Previous, StateMachine, annex::EncodeLeases, interface::write_checked,
+    layer::Layer, levels::Levels, lost_event,
 };
 use crate::proto::{cursor::Cursor, timers::AnyKey};
 
@@ -22,9 +22,6 @@ pub(super) const MAX_OUTPUT: usize = 8 * 1024 * 1024;
 /// Adapts an exported image to the importing group. The numbers are the group's time and uptime, in
 /// milliseconds.
 pub type Rebase<I> = Box<dyn FnOnce(&mut I, (u64, u64))>;
-
-/// Owns a copy of a store's leases, and encodes it for the annex.
-pub type EncodeLeases = Box<dyn Fn() -> Result<Vec<u8>, ErrorText> + Send>;
 
 /// Checks that an encoded image can be decoded, without building the image.
 pub(crate) type ReadItems = fn(&mut Window<'_>) -> Result<(), ErrorText>;

@@ -20,7 +20,8 @@ use mosaik_base::{
 
 use super::{
     Ctx,
-    application::{AskError, EncodeLeases, Released, Reply, Unencodable, Unknown},
+    annex::EncodeLeases,
+    application::{AskError, Released, Reply, Unencodable, Unknown},
     captured::Captured,
     decoded::{DecodedBatch, Queue},
     entry::{MAX_CALLS_OUTPUT, MAX_COMMANDS},

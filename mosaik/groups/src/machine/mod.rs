@@ -67,9 +67,11 @@ pub(crate) mod trial;
 pub mod unsealed;
 mod used_commands;
 
+#[doc(hidden)]
+pub use annex::EncodeLeases;
 pub use application::Application;
 #[doc(hidden)]
-pub use application::{AskError, EncodeLeases, Rebase, Reply, Unencodable, Unknown};
+pub use application::{AskError, Rebase, Reply, Unencodable, Unknown};
 pub(crate) use applier::{Applier, Judge};
 pub use ctx::Ctx;
 pub(crate) use draft::{Draft, DraftError};

@@ -27,8 +27,8 @@ use mosaik_base::{
 };
 
 use super::{
-    annex::Annex,
-    application::{EncodeLeases, Unencodable},
+    annex::{Annex, EncodeLeases},
+    application::Unencodable,
     captured::Captured,
     erased_state::{Digest, Replace},
     error::RestoreError,
